@@ -3,7 +3,7 @@
 //! elsewhere, two only for the moment in which one side has not noticed yet, and no move without need.
 
 use crate::seeds::{Run, Tally, try_all};
-use pgaa_core::home::{HomeCandidate, HomePace, HomeVacancy, Writable, decide};
+use pgaa_core::home::{HomeCandidate, HomePace, HomeVacancy, Writable, decide_home};
 use pgaa_core::ids::{NodeId, Ordinal};
 use pgaa_core::time::Mono;
 use rand::rngs::SmallRng;
@@ -108,7 +108,7 @@ impl World {
             for number in 0..self.nodes.len() {
                 let node = &self.nodes[number];
                 let due = (self.now_ms + node.phase_ms).is_multiple_of(TURN_MS);
-                let woken = node.vacancy.waits() || self.known(number) != node.decided_on;
+                let woken = node.vacancy.awaits_turn() || self.known(number) != node.decided_on;
                 if node.up && (due || woken) {
                     self.turn(number);
                 }
@@ -131,7 +131,7 @@ impl World {
                 }
                 if !self.joined(one, other) {
                     // The last answer was asked for up to a period before, and the node looks once a period.
-                    let (age, period) = (self.pace.answer_age_max, self.pace.ask_period);
+                    let (age, period) = (self.pace.answer_age_max, self.pace.ping_period);
                     let notices = self.rng.random_range(age - period..=age + period);
                     let notices = notices.as_millis() as u64;
                     self.nodes[one].silent[other].get_or_insert((self.now_ms, notices));
@@ -169,7 +169,7 @@ impl World {
                 node: id(number),
                 ordinal: Some(Ordinal(number as u16 + 1)),
                 reachable,
-                standing: match (reachable, able) {
+                writable: match (reachable, able) {
                     (true, true) => Writable::Able,
                     (true, false) => Writable::Retires,
                     (false, _) => Writable::Silent,
@@ -194,7 +194,7 @@ impl World {
         self.nodes[number].decided_on = self.known(number);
         let members = self.members(number);
         let node = &mut self.nodes[number];
-        let verdict = decide(
+        let verdict = decide_home(
             Mono(self.now_ms),
             id(number),
             &members,

@@ -64,7 +64,7 @@ impl DurabilityPolicy {
     /// Where every server has each commit, programs that were written for 0.3 may read it on any of them.
     #[must_use]
     pub fn confirm_among(&self, subscribers: &Subscribers) -> Confirm {
-        let covers_all = self.others() >= subscribers.len();
+        let covers_all = self.other_copies() >= subscribers.len();
         self.confirm.unwrap_or(if covers_all {
             Confirm::Applied
         } else {
@@ -74,7 +74,7 @@ impl DurabilityPolicy {
 
     /// How many other nodes must have a commit.
     #[must_use]
-    pub fn others(&self) -> usize {
+    pub fn other_copies(&self) -> usize {
         usize::from(self.copies.saturating_sub(1))
     }
 }
@@ -82,7 +82,7 @@ impl DurabilityPolicy {
 /// The members whose confirmation counts, and how they show up at this server. Those that leave, join or
 /// are quarantined don't. One whose server is restarting does: it may be back in a second.
 #[must_use]
-pub fn subscribers(roster: &Roster, me: NodeId, site: &str) -> Subscribers {
+pub fn eligible_subscribers(roster: &Roster, me: NodeId, site: &str) -> Subscribers {
     let Some(epoch) = roster.epoch(me) else {
         return BTreeMap::new();
     };
@@ -201,14 +201,14 @@ const NOBODY: &str = "pgaa_nobody";
 impl Standbys {
     /// Who is waited for.
     #[must_use]
-    pub fn wanted(
+    pub fn wanted_standbys(
         policy: &DurabilityPolicy,
         subscribers: &Subscribers,
         confirming: &BTreeSet<NodeId>,
     ) -> Standbys {
         let number = match policy.strict {
-            true => policy.others(),
-            false => policy.others().min(confirming.len()),
+            true => policy.other_copies(),
+            false => policy.other_copies().min(confirming.len()),
         };
         if number == 0 {
             return Standbys::default();
@@ -312,7 +312,7 @@ pub struct DurabilityReport {
 impl DurabilityReport {
     /// Do commits wait until more nodes are there?
     #[must_use]
-    pub fn blocks(&self) -> bool {
+    pub fn blocks_commits(&self) -> bool {
         self.strict && self.is_short()
     }
 
@@ -440,7 +440,7 @@ mod tests {
                 ..DurabilityPolicy::default()
             };
             let confirming = confirming.iter().map(|n| node(*n)).collect();
-            Standbys::wanted(&policy, &names(&[2, 3, 10]), &confirming).to_string()
+            Standbys::wanted_standbys(&policy, &names(&[2, 3, 10]), &confirming).to_string()
         };
         assert_eq!(wanted(2, false, &[2, 3, 10]), r#"ANY 1 ("s10")"#);
         assert_eq!(wanted(3, false, &[3, 10]), r#"ANY 2 ("s3", "s10")"#);
@@ -493,7 +493,7 @@ mod tests {
         let wanted = |strict, all: &[u128], confirming: &[u128]| {
             let policy = DurabilityPolicy { strict, ..policy };
             let confirming = confirming.iter().map(|n| node(*n)).collect();
-            Standbys::wanted(&policy, &names(all), &confirming).to_string()
+            Standbys::wanted_standbys(&policy, &names(all), &confirming).to_string()
         };
         assert_eq!(wanted(false, &[2, 3], &[2, 3]), r#"ANY 2 ("s2", "s3")"#);
         assert_eq!(wanted(false, &[2, 3], &[3]), r#"ANY 1 ("s2", "s3")"#);
@@ -501,7 +501,7 @@ mod tests {
         assert_eq!(wanted(true, &[2, 3], &[]), r#"ANY 2 ("s2", "s3")"#);
         assert_eq!(wanted(true, &[], &[]), r#"ANY 2 ("pgaa_nobody")"#);
         let one = DurabilityPolicy::default();
-        let none = Standbys::wanted(&one, &names(&[2]), &[node(2)].into());
+        let none = Standbys::wanted_standbys(&one, &names(&[2]), &[node(2)].into());
         assert_eq!(none.to_string(), "");
     }
 }

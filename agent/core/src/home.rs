@@ -27,7 +27,7 @@ const STAGGER: Duration = Duration::from_secs(2);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HomePace {
     /// Between two questions to each member.
-    pub ask_period: Duration,
+    pub ping_period: Duration,
     /// A member whose last answer is older doesn't answer.
     pub answer_age_max: Duration,
     /// How long the others leave a home that doesn't answer: it has to notice that it has lost the majority.
@@ -37,14 +37,14 @@ pub struct HomePace {
 impl HomePace {
     /// For load balancers in the site of all nodes.
     pub const FAST: HomePace = HomePace {
-        ask_period: Duration::from_millis(200),
+        ping_period: Duration::from_millis(200),
         answer_age_max: Duration::from_millis(1000),
         silent_max: Duration::from_millis(600),
     };
 
     /// Between sites, where messages may have to be repeated, and where no load balancer asks.
     pub const SLOW: HomePace = HomePace {
-        ask_period: Duration::from_millis(1000),
+        ping_period: Duration::from_millis(1000),
         answer_age_max: Duration::from_millis(4000),
         silent_max: Duration::from_millis(2000),
     };
@@ -90,7 +90,7 @@ pub struct HomeCandidate {
     /// Does its agent answer?
     pub reachable: bool,
     /// Can applications write there?
-    pub standing: Writable,
+    pub writable: Writable,
     /// Its claim; 0: none.
     pub claim: u64,
 }
@@ -113,7 +113,7 @@ pub struct HomeVacancy {
 impl HomeVacancy {
     /// Does this node wait for its turn to take over? Then it has to decide again soon.
     #[must_use]
-    pub fn waits(&self) -> bool {
+    pub fn awaits_turn(&self) -> bool {
         self.since.is_some()
     }
 }
@@ -129,7 +129,7 @@ pub struct HomeVerdict {
 
 /// Decides for the members of a mesh or of a site, this node (`me`) among them.
 #[must_use]
-pub fn decide(
+pub fn decide_home(
     now: Mono,
     me: NodeId,
     members: &[HomeCandidate],
@@ -144,8 +144,8 @@ pub fn decide(
         return nobody;
     };
     let majority_since = *vacancy.majority_since.get_or_insert(now);
-    let holder = holder(members);
-    if let Some(holder) = holder.filter(|holder| holder.standing == Writable::Able) {
+    let holder = claim_holder(members);
+    if let Some(holder) = holder.filter(|holder| holder.writable == Writable::Able) {
         vacancy.since = None;
         return HomeVerdict {
             home: Some(holder.node),
@@ -159,10 +159,10 @@ pub fn decide(
         Some(_) | None => now,
     };
     vacancy.since = Some((highest, since));
-    let silent = holder.is_some_and(|holder| holder.standing == Writable::Silent);
+    let silent = holder.is_some_and(|holder| holder.writable == Writable::Silent);
     let newcomer = silent && now.since(majority_since) < pace.majority_min();
-    let waits = now.since(since) < patience(own, members, holder, pace);
-    if own.standing != Writable::Able || newcomer || waits {
+    let waits = now.since(since) < takeover_delay(own, members, holder, pace);
+    if own.writable != Writable::Able || newcomer || waits {
         return nobody;
     }
     vacancy.since = None;
@@ -174,7 +174,7 @@ pub fn decide(
 
 /// Who has the highest claim, whether it answers or not. Two that claimed at the same moment have the
 /// same one: the first of them counts.
-fn holder(members: &[HomeCandidate]) -> Option<&HomeCandidate> {
+fn claim_holder(members: &[HomeCandidate]) -> Option<&HomeCandidate> {
     let claimed = members.iter().filter(|member| member.claim > 0);
     claimed.max_by_key(|member| (member.claim, Reverse(member.rank())))
 }
@@ -189,18 +189,18 @@ fn sees_majority(members: &[HomeCandidate]) -> bool {
 }
 
 /// How long this node waits before it takes over.
-fn patience(
+fn takeover_delay(
     own: &HomeCandidate,
     members: &[HomeCandidate],
     holder: Option<&HomeCandidate>,
     pace: &HomePace,
 ) -> Duration {
     let before = members.iter().filter(|member| {
-        member.reachable && member.standing == Writable::Able && member.rank() < own.rank()
+        member.reachable && member.writable == Writable::Able && member.rank() < own.rank()
     });
     let before = u32::try_from(before.count()).unwrap_or(u32::MAX);
     let first = match holder {
-        Some(holder) if holder.standing == Writable::Retires => Duration::ZERO,
+        Some(holder) if holder.writable == Writable::Retires => Duration::ZERO,
         Some(holder) if holder.reachable => SERVER_DOWN_MAX,
         Some(_) | None => pace.silent_max,
     };
@@ -218,11 +218,11 @@ mod tests {
 
     /// Members 1, 2, 3, ... in this standing, with these claims.
     fn members(all: &[(Writable, u64)]) -> Vec<HomeCandidate> {
-        let member = |(number, (standing, claim)): (u16, &(Writable, u64))| HomeCandidate {
+        let member = |(number, (writable, claim)): (u16, &(Writable, u64))| HomeCandidate {
             node: node(number),
             ordinal: Some(Ordinal(number)),
-            reachable: *standing != Writable::Silent,
-            standing: *standing,
+            reachable: *writable != Writable::Silent,
+            writable: *writable,
             claim: *claim,
         };
         (1..).zip(all).map(member).collect()
@@ -237,8 +237,8 @@ mod tests {
         };
         let members = members(all);
         let at = |s| Mono((60 + s) * 1_000);
-        let turns =
-            (0..=seconds).map(|s| decide(at(s), node(me), &members, &HomePace::FAST, &mut vacancy));
+        let turns = (0..=seconds)
+            .map(|s| decide_home(at(s), node(me), &members, &HomePace::FAST, &mut vacancy));
         turns.last().unwrap()
     }
 
@@ -284,7 +284,7 @@ mod tests {
         };
         let mut home = |s: u64| {
             let now = Mono((60 + s) * 1_000);
-            decide(now, node(2), &all, &HomePace::FAST, &mut vacancy).home
+            decide_home(now, node(2), &all, &HomePace::FAST, &mut vacancy).home
         };
         assert_eq!((0..60).find(|s| home(*s).is_some()), Some(2));
     }
@@ -295,7 +295,7 @@ mod tests {
         let mut vacancy = HomeVacancy::default();
         let mut home = |s: u64| {
             let now = Mono(s * 100);
-            decide(now, node(2), &members, &HomePace::FAST, &mut vacancy).home
+            decide_home(now, node(2), &members, &HomePace::FAST, &mut vacancy).home
         };
         let first = (0..600).find(|s| home(*s).is_some());
         assert_eq!(first, Some(32));

@@ -137,7 +137,7 @@ fn local_row(inputs: &Inputs<'_>, around: &StatusInputs) -> LocalReport {
         } else if around
             .durability
             .as_ref()
-            .is_some_and(DurabilityReport::blocks)
+            .is_some_and(DurabilityReport::blocks_commits)
         {
             "in the mesh, but commits wait for other nodes".clone_into(&mut because);
         }

@@ -283,7 +283,7 @@ fn spawn_workers(tasks: &mut Tasks, node: &DaemonContext) {
             with(&node.agent, certificates::reload_certificates),
         ),
         ("proof", with(&node.for_backup, backup::proof::run)),
-        ("answers", with(&node.for_failover, pings::ask_all)),
+        ("answers", with(&node.for_failover, pings::request_all)),
         ("durability", with(&node.for_failover, durability::run)),
         ("flow", with(&node.for_failover, failover::flow::run)),
         ("leases", with(&node.for_join, join::lease::expire_leases)),

@@ -260,10 +260,11 @@ impl wire::mesh_server::Mesh for MeshService {
         request: Request<wire::SchemaLeaseRequest>,
     ) -> Reply<wire::SchemaLeaseReply> {
         let from = caller(&request)?;
-        let ask = convert::schema_ask(request.into_inner()).map_err(|bad| malformed(&bad))?;
+        let ask =
+            convert::decode_schema_request(request.into_inner()).map_err(|bad| malformed(&bad))?;
         let answer = self.host.schema_lease(from, ask).await;
         let answer = answer.map_err(|refusal| refused(&refusal))?;
-        Ok(Response::new(convert::schema_answer_out(&answer)))
+        Ok(Response::new(convert::encode_schema_answer(&answer)))
     }
 
     async fn home_lease(
@@ -271,10 +272,11 @@ impl wire::mesh_server::Mesh for MeshService {
         request: Request<wire::HomeLeaseRequest>,
     ) -> Reply<wire::HomeLeaseReply> {
         let from = caller(&request)?;
-        let (ask, mode) = convert::home_ask(request.get_ref()).map_err(|bad| malformed(&bad))?;
+        let (ask, mode) =
+            convert::decode_home_request(request.get_ref()).map_err(|bad| malformed(&bad))?;
         let answer = self.host.home_lease(from, ask, mode).await;
         let answer = answer.map_err(|refusal| refused(&refusal))?;
-        Ok(Response::new(convert::home_answer_out(answer)))
+        Ok(Response::new(convert::encode_home_answer(answer)))
     }
 
     async fn move_home(

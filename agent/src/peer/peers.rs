@@ -426,11 +426,11 @@ impl Peers {
         &self,
         node: NodeId,
         address: SocketAddr,
-        ask: &lease::Ask,
-    ) -> Result<lease::Answer, PeerError> {
-        let request = convert::schema_ask_out(ask);
+        ask: &lease::SchemaRequest,
+    ) -> Result<lease::SchemaResponse, PeerError> {
+        let request = convert::encode_schema_request(ask);
         let call = async |mut stub: Stub| stub.schema_lease(request).await;
-        Ok(convert::schema_answer(
+        Ok(convert::decode_schema_answer(
             self.call((node, address), CALL_TIMEOUT, call).await?,
         )?)
     }
@@ -440,12 +440,12 @@ impl Peers {
         &self,
         node: NodeId,
         address: SocketAddr,
-        ask: home_lease::Ask,
+        ask: home_lease::HomeRequest,
         mode: WriteMode,
-    ) -> Result<home_lease::Answer, PeerError> {
-        let request = convert::home_ask_out(ask, mode);
+    ) -> Result<home_lease::HomeResponse, PeerError> {
+        let request = convert::encode_home_request(ask, mode);
         let call = async |mut stub: Stub| stub.home_lease(request).await;
-        Ok(convert::home_answer(
+        Ok(convert::decode_home_answer(
             self.call((node, address), CALL_TIMEOUT, call).await?,
         )?)
     }

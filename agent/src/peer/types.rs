@@ -414,15 +414,19 @@ pub trait MeshHost: Send + Sync + 'static {
     async fn vouch(&self, from: NodeId, claim: Option<ProcessClaim>) -> Result<u64, Refusal>;
 
     /// A vote on who may change the schema.
-    async fn schema_lease(&self, from: NodeId, ask: lease::Ask) -> Result<lease::Answer, Refusal>;
+    async fn schema_lease(
+        &self,
+        from: NodeId,
+        ask: lease::SchemaRequest,
+    ) -> Result<lease::SchemaResponse, Refusal>;
 
     /// A request in the election of the home, of a member with this `writes.mode`.
     async fn home_lease(
         &self,
         from: NodeId,
-        ask: home_lease::Ask,
+        ask: home_lease::HomeRequest,
         mode: WriteMode,
-    ) -> Result<home_lease::Answer, Refusal>;
+    ) -> Result<home_lease::HomeResponse, Refusal>;
 
     /// Hands the lease of the home over to another member.
     async fn move_home(&self, to: NodeId) -> Result<(), Refusal>;

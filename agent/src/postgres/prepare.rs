@@ -42,7 +42,7 @@ impl Setup {
             .execute_generated(&sql!("extension_ddl"), &[&"pglogical"])
             .await?;
         session.begin().await?;
-        schema::upgrade(&session).await?;
+        schema::upgrade_schema(&session).await?;
         self.ddl.correct_access(&session).await?;
         session.commit().await?;
         self.take_in_own_tables(&session).await?;

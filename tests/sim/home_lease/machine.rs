@@ -3,8 +3,8 @@
 use super::executor::{Executor, Owner};
 use super::lease::{self, Lease};
 use pgaa_core::home_lease::{
-    self, Ask, Commits, Floor, FloorKeeper, HomeLeaseView, Host, LeasePace, Phase, Positions,
-    Readiness, Renewal, Reply, ServerLease, Vote, Voter,
+    self, Commits, Floor, FloorKeeper, HomeLeaseHost, HomeLeaseView, HomeRequest, LeasePace, Phase,
+    Positions, Readiness, Renewal, Reply, ServerLease, Vote, Voter,
 };
 use pgaa_core::ids::{Lsn, NodeId};
 use pgaa_core::time::{Mono, Wall};
@@ -163,8 +163,9 @@ impl World {
         let mut votes = process.vote.subscribe();
         *self.machines[machine].agent.borrow_mut() = Some(Rc::new(process));
         let (host, world) = (self.host(machine).unwrap(), Rc::clone(self));
-        self.executor
-            .spawn(Some(machine), async move { home_lease::keep(&host).await });
+        self.executor.spawn(Some(machine), async move {
+            home_lease::maintain_lease(&host).await
+        });
         if let Some(host) = self.host(machine).filter(|it| it.keeps_floor()) {
             self.executor
                 .spawn(Some(machine), async move { host.keep_floor().await });
@@ -175,7 +176,7 @@ impl World {
                 tokio::select! {
                     biased;
                     _ = votes.changed() => {}
-                    () = home_lease::back(&host, vote) => {}
+                    () = home_lease::renew_grant(&host, vote) => {}
                 }
             }
         });
@@ -189,7 +190,7 @@ impl World {
         self.machines[machine].agent.take();
         if let Some(host) = host.filter(|_| gracefully) {
             self.executor.spawn(Some(machine), async move {
-                home_lease::extend(&host).await;
+                home_lease::extend_for_restart(&host).await;
                 host.sleep(LeasePace::LAN.length * 2).await;
                 host.world.start_agent(machine);
             });
@@ -217,7 +218,7 @@ impl Agent {
             };
             let lacks_copies = !(0..world.machines.len()).any(confirms)
                 || world.rng.borrow_mut().random_bool(world.stalls.get() * 4.0);
-            keeper.turn(self, &mut Settings(self), lacks_copies).await;
+            keeper.step(self, &mut Settings(self), lacks_copies).await;
             world.executor.sleep(200).await;
         }
     }
@@ -256,7 +257,7 @@ impl Commits for Settings<'_> {
     }
 }
 
-impl Host for Agent {
+impl HomeLeaseHost for Agent {
     fn me(&self) -> NodeId {
         id(self.machine)
     }
@@ -330,9 +331,10 @@ impl Host for Agent {
         self.process.woken.notify_one();
     }
 
-    async fn request(&self, member: NodeId, ask: Ask) -> Reply {
+    async fn request(&self, member: NodeId, ask: HomeRequest) -> Reply {
         let (world, me, other) = (Rc::clone(&self.world), self.me(), number(member));
-        let answer = async move { Some(home_lease::answer(&world.host(other)?, me, ask).await) };
+        let answer =
+            async move { Some(home_lease::answer_request(&world.host(other)?, me, ask).await) };
         let answer = self
             .world
             .call((self.machine, other), Some(other), answer)

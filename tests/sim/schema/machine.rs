@@ -10,7 +10,7 @@ use pgaa_core::schema::lease::claim::{
     FoundLease, LeaseAction, LeaseClaim, LeaseObservation, LeaseVoters,
 };
 use pgaa_core::schema::lease::voter::{Granted, Voter, VoterContext};
-use pgaa_core::schema::lease::{Answer, Ask, RequestKind, Term};
+use pgaa_core::schema::lease::{RequestKind, SchemaRequest, SchemaResponse, Term};
 use pgaa_core::time::Mono;
 use rand::RngExt;
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,8 +39,8 @@ pub enum Entry {
 
 #[derive(Debug, Clone)]
 pub enum Message {
-    Ask(Ask, Mono),
-    Answer((Term, Mono), Answer),
+    Ask(SchemaRequest, Mono),
+    Answer((Term, Mono), SchemaResponse),
     Log(usize, Vec<Entry>),
     Pull(usize),
 }
@@ -318,7 +318,9 @@ impl Machine {
             self.disk.until = Mono(0);
             turn.shared.valid.remove(&turn.machine);
             self.write(turn, Entry::Mark(term));
-            let deed = self.with_circle(turn, |claim, circle, _| claim.ended(term, circle, clock));
+            let deed = self.with_circle(turn, |claim, circle, _| {
+                claim.note_ended(term, circle, clock)
+            });
             self.perform(turn, deed);
         } else if until <= turn.now {
             self.fence = None;
@@ -346,7 +348,7 @@ impl Machine {
             without: &BTreeSet::new(),
             reachable: &reachable,
             newest: self.voter.granted().term,
-            awaited: self.voter.awaited(id(turn.machine), clock),
+            awaited: self.voter.is_awaited(id(turn.machine), clock),
         };
         work(&mut self.claim, &circle, &look)
     }
@@ -355,7 +357,7 @@ impl Machine {
         let clock = self.disk.clock(turn.now);
         let (deeds, wake) = self.with_circle(turn, |claim, circle, look| {
             let deeds = claim.step(look, circle, clock);
-            (deeds, claim.wake(look, circle, clock))
+            (deeds, claim.next_wake(look, circle, clock))
         });
         self.voter.note_last(self.claim.last());
         self.used = false;
@@ -370,7 +372,7 @@ impl Machine {
         let name = turn_name(turn.machine);
         turn.note(|| format!("{name}: {deed:?}"));
         match deed {
-            LeaseAction::Ask(ask) => self.ask(turn, &ask),
+            LeaseAction::Request(ask) => self.ask(turn, &ask),
             LeaseAction::Open { term, until } => self.open(turn, term, until),
             LeaseAction::End { term, lost } => {
                 if lost {
@@ -401,7 +403,7 @@ impl Machine {
         self.serve(turn);
     }
 
-    fn ask(&mut self, turn: &mut Turn<'_, Machine>, ask: &Ask) {
+    fn ask(&mut self, turn: &mut Turn<'_, Machine>, ask: &SchemaRequest) {
         let clock = self.disk.clock(turn.now);
         for member in 0..turn.shared.count {
             if member == turn.machine {
@@ -415,12 +417,17 @@ impl Machine {
         self.look = Mono(turn.now.0 + 1);
     }
 
-    fn vote(&mut self, turn: &mut Turn<'_, Machine>, from: NodeId, ask: &Ask) -> Answer {
+    fn vote(
+        &mut self,
+        turn: &mut Turn<'_, Machine>,
+        from: NodeId,
+        ask: &SchemaRequest,
+    ) -> SchemaResponse {
         let members = (0..turn.shared.count).map(id).collect();
         let around = VoterContext {
             joiner: self.joiner,
             members: &members,
-            able: self.claim.settled(),
+            able: self.claim.is_settled(),
         };
         let answer = self
             .voter
@@ -485,7 +492,7 @@ impl Program for Machine {
             Message::Ask(ask, asked) if agent => {
                 let answer = self.vote(turn, id(sender), &ask);
                 if ask.kind.ends_lease() {
-                    self.claim.freed();
+                    self.claim.note_release();
                 }
                 if !matches!(ask.kind, RequestKind::Return { .. }) {
                     turn.send(from, Message::Answer((ask.term, asked), answer));

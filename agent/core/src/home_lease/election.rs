@@ -1,7 +1,7 @@
 //! Makes this node the home: votes, then all that the members have, then the first write.
 
-use super::host::{Answer, Ask, Host, Obstacle, Phase, Positions, Reply};
-use super::voter::{Vote, answer, vote_of};
+use super::host::{HomeLeaseHost, HomeRequest, HomeResponse, Obstacle, Phase, Positions, Reply};
+use super::voter::{Vote, answer_request, vote_of};
 use super::{Floor, PHASE_MAX, RETRY};
 use crate::ids::{Lsn, NodeId};
 use crate::quorum::is_majority;
@@ -18,21 +18,24 @@ const SKEW_MAX: Duration = Duration::from_secs(3);
 
 /// The answers of the voters that can be reached, this node's among them.
 pub(super) struct Answers {
-    pub(super) of: BTreeMap<NodeId, Answer>,
+    pub(super) of: BTreeMap<NodeId, HomeResponse>,
     pub(super) other_mode: Option<NodeId>,
     pub(super) voters: Vec<NodeId>,
 }
 
 impl Answers {
-    pub(super) async fn gather(host: &impl Host, ask: Ask) -> Answers {
+    pub(super) async fn gather_answers(host: &impl HomeLeaseHost, request: HomeRequest) -> Answers {
         let voters = host.voters();
         let reachable = voters
             .iter()
             .filter(|voter| **voter == host.me() || host.is_reachable(**voter));
         let replies = join_all(reachable.map(|voter| async move {
             match *voter == host.me() {
-                true => (*voter, Reply::Answered(answer(host, *voter, ask).await)),
-                false => (*voter, host.request(*voter, ask).await),
+                true => (
+                    *voter,
+                    Reply::Answered(answer_request(host, *voter, request).await),
+                ),
+                false => (*voter, host.request(*voter, request).await),
             }
         }));
         let (mut of, mut other_mode) = (BTreeMap::new(), None);
@@ -52,7 +55,7 @@ impl Answers {
 
     pub(super) fn require_majority(
         &self,
-        counts: impl Fn(&Answer) -> bool,
+        counts: impl Fn(&HomeResponse) -> bool,
     ) -> Result<(), Obstacle> {
         let count = self.of.values().filter(|answer| counts(answer)).count();
         match self.other_mode {
@@ -75,9 +78,14 @@ impl Answers {
     }
 
     /// The most that any of them has of each voter, and the floor. Its author's own fence replaces that.
-    pub(super) fn furthest(&self) -> Positions {
+    pub(super) fn furthest_positions(&self) -> Positions {
         let mut furthest = Positions::new();
-        for (author, position) in self.of.values().filter_map(Answer::held).flatten() {
+        for (author, position) in self
+            .of
+            .values()
+            .filter_map(HomeResponse::received_positions)
+            .flatten()
+        {
             let known = furthest.entry(author).or_default();
             *known = position.max(*known);
         }
@@ -105,18 +113,22 @@ impl Answers {
 
     /// A voter whose server is down, and of whose changes `node` has less than another member.
     pub(super) fn lost_author(&self, node: NodeId) -> Option<NodeId> {
-        lacking(node, &self.of.get(&node)?.held()?, &self.of_lost_authors())
+        first_lacking_author(
+            node,
+            &self.of.get(&node)?.received_positions()?,
+            &self.of_lost_authors(),
+        )
     }
 
     fn of_lost_authors(&self) -> Positions {
-        let mut furthest = self.furthest();
+        let mut furthest = self.furthest_positions();
         furthest.retain(|author, _| self.of.get(author).is_none_or(|it| it.positions.is_none()));
         furthest
     }
 
     fn has_applied(&self, node: NodeId, needed: &Positions) -> bool {
         let applied = self.of.get(&node).and_then(|it| it.positions.as_ref());
-        applied.is_some_and(|applied| lacking(node, applied, needed).is_none())
+        applied.is_some_and(|applied| first_lacking_author(node, applied, needed).is_none())
     }
 
     /// Those that could be the home, the best first.
@@ -138,7 +150,7 @@ impl Answers {
     }
 }
 
-fn lacking(node: NodeId, has: &Positions, needed: &Positions) -> Option<NodeId> {
+fn first_lacking_author(node: NodeId, has: &Positions, needed: &Positions) -> Option<NodeId> {
     let mut others = needed.iter().filter(|(author, _)| **author != node);
     let behind =
         others.find(|(author, position)| has.get(author).copied().unwrap_or_default() < **position);
@@ -147,7 +159,7 @@ fn lacking(node: NodeId, has: &Positions, needed: &Positions) -> Option<NodeId> 
 
 /// Waits until `node` has all of `needed`, for as long as it makes progress.
 pub(super) async fn catch_up<F: Future<Output = Option<Positions>>>(
-    host: &impl Host,
+    host: &impl HomeLeaseHost,
     node: NodeId,
     needed: &Positions,
     read: impl Fn() -> F,
@@ -155,7 +167,7 @@ pub(super) async fn catch_up<F: Future<Output = Option<Positions>>>(
     let mut last = (None, host.now());
     loop {
         let has = read().await.ok_or(Obstacle::Unable(node))?;
-        let Some(author) = lacking(node, &has, needed) else {
+        let Some(author) = first_lacking_author(node, &has, needed) else {
             return Ok(());
         };
         let progress = Some((author, has.get(&author).copied()));
@@ -170,8 +182,8 @@ pub(super) async fn catch_up<F: Future<Output = Option<Positions>>>(
 
 /// A position stands still during one long transaction. Is this node applying a spool that it needs, which no other candidate has
 /// applied already?
-async fn is_replay_worthwhile(host: &impl Host, needed: &Positions) -> bool {
-    let polled = Answers::gather(host, Ask::Poll).await;
+async fn is_replay_worthwhile(host: &impl HomeLeaseHost, needed: &Positions) -> bool {
+    let polled = Answers::gather_answers(host, HomeRequest::Poll).await;
     let is_replaying = polled.of.get(&host.me()).is_some_and(|own| {
         let within_reach = own
             .spooled
@@ -188,15 +200,15 @@ async fn is_replay_worthwhile(host: &impl Host, needed: &Positions) -> bool {
 }
 
 /// The positions of another member.
-pub(super) async fn positions_of(host: &impl Host, member: NodeId) -> Option<Positions> {
-    match host.request(member, Ask::Poll).await {
+pub(super) async fn positions_of(host: &impl HomeLeaseHost, member: NodeId) -> Option<Positions> {
+    match host.request(member, HomeRequest::Poll).await {
         Reply::Answered(answer) => answer.positions,
         Reply::OtherMode | Reply::Silent => None,
     }
 }
 
 /// Gives the other members a moment to get what the running ones have written. Later changes would overtake it.
-async fn await_followers(host: &impl Host, fences: &Answers) {
+async fn await_followers(host: &impl HomeLeaseHost, fences: &Answers) {
     let running = fences
         .of
         .iter()
@@ -212,26 +224,26 @@ async fn await_followers(host: &impl Host, fences: &Answers) {
 }
 
 /// `released`: the lease that its home has closed for this node.
-pub(super) async fn stand(
-    host: &impl Host,
+pub(super) async fn stand_for_election(
+    host: &impl HomeLeaseHost,
     term: u64,
     released: Option<Vote>,
 ) -> Result<(), Obstacle> {
     let former = released.unwrap_or_else(|| vote_of(host)).home;
-    let votes = Answers::gather(host, Ask::Vote { term, released }).await;
+    let votes = Answers::gather_answers(host, HomeRequest::Vote { term, released }).await;
     votes.require_majority(|answer| answer.granted)?;
     if !votes.of.get(&host.me()).is_some_and(|own| own.granted) {
         return Err(Obstacle::NoMajority);
     }
-    let opened = open(host, term, former, released.is_some()).await;
+    let opened = open_term(host, term, former, released.is_some()).await;
     if opened.is_err() {
         host.enter(term, Phase::Closed, None).await;
     }
     opened
 }
 
-async fn open(
-    host: &impl Host,
+async fn open_term(
+    host: &impl HomeLeaseHost,
     term: u64,
     former: Option<NodeId>,
     is_planned: bool,
@@ -252,7 +264,7 @@ async fn open(
     host.describe(Some(me)).await.ok_or(Obstacle::Unable(me))?;
     hold().await.ok_or(Obstacle::Unable(me))?;
     // No earlier lease is valid any more. So these positions cover every commit that was acknowledged with a copy.
-    let fences = Answers::gather(host, Ask::Fence).await;
+    let fences = Answers::gather_answers(host, HomeRequest::Fence).await;
     fences.require_majority(|answer| answer.positions.is_some())?;
     fences
         .of
@@ -260,7 +272,7 @@ async fn open(
         .and_then(|own| own.positions.as_ref())
         .ok_or(Obstacle::Unable(me))?;
     let own = || async move { hold().await.and(host.positions().await) };
-    let needed = fences.furthest();
+    let needed = fences.furthest_positions();
     if let Some((author, _)) = needed
         .iter()
         .find(|(author, position)| **author != me && **position == Floor::ALONE)
@@ -297,7 +309,7 @@ async fn open(
         .filter_map(fenced)
         .map(|answer| answer.sequences.clone());
     let adopted = host.begin_term(values.collect(), !is_complete);
-    holding(host, adopted, hold)
+    run_while_holding(host, adopted, hold)
         .await
         .ok_or(Obstacle::Unable(me))?;
     // The later commit wins a row, so this node's must have later times than the former home's.
@@ -319,8 +331,8 @@ async fn open(
 }
 
 /// Runs `work`, and calls `hold` meanwhile. Fails as soon as that does.
-async fn holding<T, F: Future<Output = Option<T>>>(
-    host: &impl Host,
+async fn run_while_holding<T, F: Future<Output = Option<T>>>(
+    host: &impl HomeLeaseHost,
     work: impl Future<Output = Option<()>>,
     hold: impl Fn() -> F,
 ) -> Option<()> {

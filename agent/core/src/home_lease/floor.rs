@@ -2,7 +2,7 @@
 //! nobody can succeed it without it: see `docs/design/home-lease.md`.
 
 use super::election::Answers;
-use super::host::{Ask, Host, Phase};
+use super::host::{HomeLeaseHost, HomeRequest, Phase};
 use super::voter::vote_of;
 use crate::ids::{Lsn, NodeId};
 use serde::{Deserialize, Serialize};
@@ -49,9 +49,9 @@ pub struct FloorKeeper {
 
 impl FloorKeeper {
     /// One step. `lacks_copies`: the nodes that commits wait for don't confirm.
-    pub async fn turn(
+    pub async fn step(
         &mut self,
-        host: &impl Host,
+        host: &impl HomeLeaseHost,
         commits: &mut impl Commits,
         lacks_copies: bool,
     ) -> Option<()> {
@@ -63,7 +63,7 @@ impl FloorKeeper {
         if writes
             && lacks_copies
             && (self.alone_in == Some(vote.term)
-                || lease.has_majority && store(host, vote.term, Floor::ALONE).await)
+                || lease.has_majority && store_on_majority(host, vote.term, Floor::ALONE).await)
         {
             self.alone_in = Some(vote.term);
             commits.waive_copies().await;
@@ -80,14 +80,14 @@ impl FloorKeeper {
                 .fence()
                 .await
                 .filter(|(written, _)| *written > Lsn(0))?;
-            store(host, vote.term, written).await;
+            store_on_majority(host, vote.term, written).await;
         }
         Some(())
     }
 }
 
 /// Returns whether a majority has stored it.
-async fn store(host: &impl Host, term: u64, position: Lsn) -> bool {
+async fn store_on_majority(host: &impl HomeLeaseHost, term: u64, position: Lsn) -> bool {
     let next = host.voter(|voter| {
         let number = voter.floor().map_or(0, |last| last.number + 1);
         let floor = Floor {
@@ -102,14 +102,14 @@ async fn store(host: &impl Host, term: u64, position: Lsn) -> bool {
     let Some(floor) = next else {
         return false;
     };
-    let answers = Answers::gather(host, Ask::Store(floor)).await;
+    let answers = Answers::gather_answers(host, HomeRequest::Store(floor)).await;
     answers
         .require_majority(|answer| answer.floor == Some(floor))
         .is_ok()
 }
 
 /// The home learns the greatest floor, and repeats it to voters that have missed it.
-pub(super) async fn spread(host: &impl Host, polled: &Answers) {
+pub(super) async fn spread_floor(host: &impl HomeLeaseHost, polled: &Answers) {
     let greatest = host.voter(|voter| {
         voter.note_floor(polled.floor());
         voter.floor()
@@ -118,6 +118,6 @@ pub(super) async fn spread(host: &impl Host, polled: &Answers) {
         .flatten()
         .filter(|floor| polled.of.values().any(|answer| answer.floor < Some(*floor)))
     {
-        Answers::gather(host, Ask::Store(floor)).await;
+        Answers::gather_answers(host, HomeRequest::Store(floor)).await;
     }
 }

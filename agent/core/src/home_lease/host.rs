@@ -46,7 +46,7 @@ pub type Positions = BTreeMap<NodeId, Lsn>;
 
 /// A request to a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Ask {
+pub enum HomeRequest {
     /// Would you vote? Changes nothing.
     Poll,
     /// Vote for me in this term.
@@ -69,7 +69,7 @@ pub enum Ask {
 
 /// A member's answer.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Answer {
+pub struct HomeResponse {
     /// It votes, or would.
     pub granted: bool,
     /// The term of its vote.
@@ -80,7 +80,7 @@ pub struct Answer {
     pub able: bool,
     /// Missing if its server doesn't answer, and in answers to votes.
     pub positions: Option<Positions>,
-    /// See [`Host::spooled`]. After a fence `positions` include these, because an older candidate reads only those.
+    /// See [`HomeLeaseHost::spooled`]. After a fence `positions` include these, because an older candidate reads only those.
     pub spooled: Positions,
     /// Its clock.
     pub clock: Wall,
@@ -90,9 +90,9 @@ pub struct Answer {
     pub floor: Option<Floor>,
 }
 
-impl Answer {
+impl HomeResponse {
     /// How far it has each member's changes, applied or not.
-    pub(super) fn held(&self) -> Option<Positions> {
+    pub(super) fn received_positions(&self) -> Option<Positions> {
         let mut held = self.positions.clone()?;
         for (author, position) in &self.spooled {
             let known = held.entry(*author).or_default();
@@ -106,7 +106,7 @@ impl Answer {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reply {
     /// The member answered.
-    Answered(Answer),
+    Answered(HomeResponse),
     /// It has another `[writes]` setting, so it may take writes without the lease.
     OtherMode,
     /// It can't be reached.
@@ -156,7 +156,7 @@ pub struct HomeLeaseView {
 
 /// One node. Every request ends by itself within about the length of a lease.
 #[expect(async_fn_in_trait, reason = "only used with concrete types")]
-pub trait Host {
+pub trait HomeLeaseHost {
     /// This node.
     fn me(&self) -> NodeId;
     /// The length of leases.
@@ -181,12 +181,12 @@ pub trait Host {
     fn report(&self, change: impl FnOnce(&mut HomeLeaseView));
     /// Waits.
     async fn sleep(&self, time: Duration);
-    /// Waits, but not beyond [`Host::wake`].
+    /// Waits, but not beyond [`HomeLeaseHost::wake`].
     async fn rest(&self, time: Duration);
-    /// Ends the current or next [`Host::rest`].
+    /// Ends the current or next [`HomeLeaseHost::rest`].
     fn wake(&self);
     /// Asks another member.
-    async fn request(&self, member: NodeId, ask: Ask) -> Reply;
+    async fn request(&self, member: NodeId, request: HomeRequest) -> Reply;
     /// Renews on the server of `home`, over one connection for as long as that lasts.
     async fn renew(&self, home: NodeId, term: u64, length: Duration) -> Option<Renewal>;
     /// Tells the local server the voters, and whom its errors name as the home. Returns its lease.

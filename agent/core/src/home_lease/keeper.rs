@@ -1,7 +1,7 @@
 //! Decides when this node stands for election, follows another home, or hands its lease over.
 
-use super::election::{Answers, catch_up, positions_of, stand};
-use super::host::{Ask, Host, Obstacle, Phase, Readiness, ServerLease};
+use super::election::{Answers, catch_up, positions_of, stand_for_election};
+use super::host::{HomeLeaseHost, HomeRequest, Obstacle, Phase, Readiness, ServerLease};
 use super::voter::Vote;
 use super::{PHASE_MAX, floor};
 use crate::ids::NodeId;
@@ -16,7 +16,7 @@ const COMMIT_MAX: Duration = Duration::from_secs(1);
 
 /// What the keeper remembers between two turns.
 #[derive(Default)]
-struct Memory {
+struct KeeperState {
     /// Since when this node could have stood for election.
     eligible_since: Option<Mono>,
     unable_since: Option<Mono>,
@@ -26,24 +26,24 @@ struct Memory {
 }
 
 /// Asks the keeper of the home to hand over. The outcome shows in [`super::Standing`].
-pub fn move_home(host: &impl Host, to: NodeId) {
-    host.report(|standing| standing.obstacle = None);
+pub fn move_home(host: &impl HomeLeaseHost, to: NodeId) {
+    host.report(|view| view.obstacle = None);
     host.voter(|voter| voter.successor = Some(to));
     host.wake();
 }
 
 /// Never returns.
-pub async fn keep(host: &impl Host) {
-    let mut memory = Memory::default();
+pub async fn maintain_lease(host: &impl HomeLeaseHost) {
+    let mut memory = KeeperState::default();
     loop {
-        let is_at_rest = turn(host, &mut memory).await;
+        let is_at_rest = run_step(host, &mut memory).await;
         host.rest(host.pace().period / if is_at_rest { 1 } else { 4 })
             .await;
     }
 }
 
 /// Returns whether the next turn can wait for a whole period.
-async fn turn(host: &impl Host, memory: &mut Memory) -> bool {
+async fn run_step(host: &impl HomeLeaseHost, memory: &mut KeeperState) -> bool {
     let me = host.me();
     let take = |voter: &mut super::Voter| {
         (
@@ -65,43 +65,43 @@ async fn turn(host: &impl Host, memory: &mut Memory) -> bool {
         lease.filter(|it| is_own && it.term == vote.term && it.phase != Phase::Closed)
     {
         memory.eligible_since = None;
-        let outcome = serve(host, lease, successor, memory).await;
-        note(host, outcome);
+        let outcome = serve_term(host, lease, successor, memory).await;
+        report_obstacle(host, outcome);
         return true;
     }
     if is_own || is_free {
-        host.report(|standing| standing.home = None);
+        host.report(|view| view.home = None);
     }
     let outcome = match summons {
-        Some(released) => Some(stand(host, released.term.max(vote.term) + 1, Some(released)).await),
+        Some(released) => {
+            Some(stand_for_election(host, released.term.max(vote.term) + 1, Some(released)).await)
+        }
         None if is_free => {
             memory.named = None;
-            seek(host, memory).await
+            seek_election(host, memory).await
         }
         None => {
             memory.eligible_since = None;
-            host.report(|standing| {
-                standing.obstacle = standing.obstacle.filter(|_| standing.home.is_none())
-            });
+            host.report(|view| view.obstacle = view.obstacle.filter(|_| view.home.is_none()));
             return true;
         }
     };
     if outcome == Some(Ok(())) {
         host.wake();
     }
-    note(host, outcome);
+    report_obstacle(host, outcome);
     // Without a majority nothing happens soon.
     outcome.is_some_and(|outcome| outcome.is_err())
 }
 
-fn note(host: &impl Host, outcome: Option<Result<(), Obstacle>>) {
+fn report_obstacle(host: &impl HomeLeaseHost, outcome: Option<Result<(), Obstacle>>) {
     if let Some(outcome) = outcome {
-        host.report(|standing| standing.obstacle = outcome.err());
+        host.report(|view| view.obstacle = outcome.err());
     }
 }
 
 /// Backs the member that says it is the home. Returns whether there is one that this node didn't back yet.
-fn follow(host: &impl Host, polled: &Answers) -> bool {
+fn follow_home(host: &impl HomeLeaseHost, polled: &Answers) -> bool {
     let homes = polled
         .of
         .iter()
@@ -114,16 +114,19 @@ fn follow(host: &impl Host, polled: &Answers) -> bool {
         home: Some(*home),
     };
     let cast = |voter: &mut super::Voter| {
-        voter.vote() != vote && voter.cast(vote, true, host.now(), host.pace().length)
+        voter.vote() != vote && voter.cast_vote(vote, true, host.now(), host.pace().length)
     };
     host.voter(cast) == Some(true)
 }
 
 /// This node backs nobody. Returns `None` while it leaves the election to another one.
-async fn seek(host: &impl Host, memory: &mut Memory) -> Option<Result<(), Obstacle>> {
-    let polled = Answers::gather(host, Ask::Poll).await;
+async fn seek_election(
+    host: &impl HomeLeaseHost,
+    memory: &mut KeeperState,
+) -> Option<Result<(), Obstacle>> {
+    let polled = Answers::gather_answers(host, HomeRequest::Poll).await;
     let since = memory.eligible_since.take();
-    if follow(host, &polled) {
+    if follow_home(host, &polled) {
         return Some(Ok(()));
     }
     if let Err(obstacle) =
@@ -151,7 +154,7 @@ async fn seek(host: &impl Host, memory: &mut Memory) -> Option<Result<(), Obstac
     {
         return Some(Err(Obstacle::Alone(author)));
     }
-    let Some(place) = polled
+    let Some(index) = polled
         .candidates()
         .iter()
         .position(|node| *node == host.me())
@@ -160,15 +163,15 @@ async fn seek(host: &impl Host, memory: &mut Memory) -> Option<Result<(), Obstac
     };
     // Each candidate leaves those before it time for an attempt, and one that has failed lets the others try.
     let since = since.unwrap_or_else(|| host.now());
-    let turns = u32::try_from(place).unwrap_or(u32::MAX);
+    let turns = u32::try_from(index).unwrap_or(u32::MAX);
     if host.now().since(since) < host.pace().length.saturating_mul(turns) / 2 {
         memory.eligible_since = Some(since);
         return None;
     }
-    let outcome = stand(host, polled.highest_term() + 1, None).await;
+    let outcome = stand_for_election(host, polled.highest_term() + 1, None).await;
     if outcome.is_err() {
         let pause = host.pace().length.saturating_mul(turns + 2) / 2;
-        note(host, Some(outcome));
+        report_obstacle(host, Some(outcome));
         host.voter(|voter| {
             voter.release(Vote {
                 term: polled.highest_term() + 1,
@@ -181,11 +184,11 @@ async fn seek(host: &impl Host, memory: &mut Memory) -> Option<Result<(), Obstac
 }
 
 /// This node's server has the term of its vote. Returns `None` if nothing was tried.
-async fn serve(
-    host: &impl Host,
+async fn serve_term(
+    host: &impl HomeLeaseHost,
     lease: ServerLease,
     successor: Option<NodeId>,
-    memory: &mut Memory,
+    memory: &mut KeeperState,
 ) -> Option<Result<(), Obstacle>> {
     let (me, now) = (host.me(), host.now());
     if lease.phase != Phase::Open {
@@ -194,7 +197,7 @@ async fn serve(
         return None;
     }
     memory.named = lease.has_majority.then_some(me);
-    host.report(|standing| standing.home = memory.named);
+    host.report(|view| view.home = memory.named);
     let readiness = host.readiness();
     memory.unable_since = memory
         .unable_since
@@ -211,26 +214,26 @@ async fn serve(
         return None;
     }
     memory.polled = Some(now);
-    let polled = Answers::gather(host, Ask::Poll).await;
-    if follow(host, &polled) {
+    let polled = Answers::gather_answers(host, HomeRequest::Poll).await;
+    if follow_home(host, &polled) {
         return Some(Ok(()));
     }
     if let Err(obstacle) = polled.require_majority(|answer| answer.positions.is_some()) {
         let matters = successor.is_some() || !lease.has_majority || polled.other_mode.is_some();
         return Some(if matters { Err(obstacle) } else { Ok(()) });
     }
-    floor::spread(host, &polled).await;
+    floor::spread_floor(host, &polled).await;
     let next = polled.candidates().into_iter().find(|node| *node != me);
     let handed = match successor.or(next.filter(|_| retires)) {
         Some(successor) => hand_over(host, lease.term, successor, &polled, memory).await,
         // A member that has voted in a failed election can't renew an earlier term.
         None if polled.highest_term() > lease.term => {
-            close(host, lease.term).await?;
+            close_term(host, lease.term).await?;
             let released = Vote {
                 term: lease.term,
                 home: Some(me),
             };
-            stand(host, polled.highest_term() + 1, Some(released)).await
+            stand_for_election(host, polled.highest_term() + 1, Some(released)).await
         }
         None => Ok(()),
     };
@@ -238,11 +241,11 @@ async fn serve(
 }
 
 async fn hand_over(
-    host: &impl Host,
+    host: &impl HomeLeaseHost,
     term: u64,
     to: NodeId,
     polled: &Answers,
-    memory: &mut Memory,
+    memory: &mut KeeperState,
 ) -> Result<(), Obstacle> {
     if !polled.candidates().contains(&to) {
         return Err(Obstacle::Unable(to));
@@ -256,19 +259,21 @@ async fn hand_over(
     catch_up(host, to, &[(host.me(), written)].into(), theirs).await?;
     memory.named = Some(to);
     host.describe(memory.named).await;
-    close(host, term).await.ok_or(Obstacle::Unable(host.me()))?;
+    close_term(host, term)
+        .await
+        .ok_or(Obstacle::Unable(host.me()))?;
     host.voter(|voter| voter.wait_until(host.now().plus(host.pace().length)));
-    host.request(to, Ask::TakeOver { term }).await;
+    host.request(to, HomeRequest::TakeOver { term }).await;
     Ok(())
 }
 
 /// Lets the transactions end that write now. Returns when no further one can commit.
-async fn close(host: &impl Host, term: u64) -> Option<()> {
-    host.report(|standing| standing.home = None);
-    let patience = host.drain_time();
-    host.enter(term, Phase::Draining, Some(patience + PHASE_MAX))
+async fn close_term(host: &impl HomeLeaseHost, term: u64) -> Option<()> {
+    host.report(|view| view.home = None);
+    let time_limit = host.drain_time();
+    host.enter(term, Phase::Draining, Some(time_limit + PHASE_MAX))
         .await?;
-    host.await_writers(patience).await;
+    host.await_writers(time_limit).await;
     host.enter(term, Phase::Closed, None).await?;
     host.await_writers(COMMIT_MAX).await;
     Some(())

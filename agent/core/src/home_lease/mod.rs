@@ -1,7 +1,7 @@
 //! The home as the only writer (`writes.mode = "home"`): a lease that a majority renews on the home's server. See
 //! `docs/design/home-lease.md`.
 //!
-//! Every agent runs [`keep`], runs [`back`] for its current vote, and gives members' requests to [`answer`].
+//! Every agent runs [`maintain_lease`], runs [`renew_grant`] for its current vote, and gives members' requests to [`answer_request`].
 
 mod election;
 mod floor;
@@ -11,11 +11,11 @@ mod voter;
 
 pub use floor::{Commits, Floor, FloorKeeper};
 pub use host::{
-    Answer, Ask, HomeLeaseView, Host, Obstacle, Phase, Positions, Readiness, Renewal, Reply,
-    ServerLease,
+    HomeLeaseHost, HomeLeaseView, HomeRequest, HomeResponse, Obstacle, Phase, Positions, Readiness,
+    Renewal, Reply, ServerLease,
 };
-pub use keeper::{keep, move_home};
-pub use voter::{Vote, Voter, answer, back, extend};
+pub use keeper::{maintain_lease, move_home};
+pub use voter::{Vote, Voter, answer_request, extend_for_restart, renew_grant};
 
 use std::time::Duration;
 

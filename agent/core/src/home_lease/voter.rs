@@ -1,6 +1,6 @@
 //! A member's vote, and the promise that goes with each renewal: no vote for another node until the renewal has expired.
 
-use super::host::{Answer, Ask, Host, Phase, Readiness};
+use super::host::{HomeLeaseHost, HomeRequest, HomeResponse, Phase, Readiness};
 use super::{Floor, RESTART_LEASE, RETRY};
 use crate::ids::NodeId;
 use crate::time::Mono;
@@ -37,7 +37,7 @@ pub struct Voter {
 }
 
 /// Clocks of two machines run at slightly different rates.
-fn promised(length: Duration) -> Duration {
+fn with_drift_margin(length: Duration) -> Duration {
     length + length / 20
 }
 
@@ -46,7 +46,7 @@ impl Voter {
     #[must_use]
     pub fn restore(vote: Vote, floor: Option<Floor>, me: NodeId, now: Mono) -> Voter {
         let backs_another = vote.home.is_some_and(|home| home != me);
-        let bound = Some(now.plus(promised(RESTART_LEASE))).filter(|_| backs_another);
+        let bound = Some(now.plus(with_drift_margin(RESTART_LEASE))).filter(|_| backs_another);
         Voter {
             vote,
             floor,
@@ -84,17 +84,17 @@ impl Voter {
     }
 
     /// Votes once in a term. `is_elected`: the node has won that term, so a vote for a loser can be taken back.
-    pub(super) fn cast(
+    pub(super) fn cast_vote(
         &mut self,
         vote: Vote,
         is_elected: bool,
         now: Mono,
-        patience: Duration,
+        time_limit: Duration,
     ) -> bool {
         let is_new = vote.term > self.vote.term || is_elected && vote.term == self.vote.term;
         if vote != self.vote && is_new && now >= self.bound_until {
             self.vote = vote;
-            self.patient_until = now.plus(patience);
+            self.patient_until = now.plus(time_limit);
             self.is_own_closed = false;
         }
         vote == self.vote
@@ -107,13 +107,13 @@ impl Voter {
     }
 }
 
-pub(super) fn vote_of(host: &impl Host) -> Vote {
+pub(super) fn vote_of(host: &impl HomeLeaseHost) -> Vote {
     host.voter(|voter| voter.vote).unwrap_or_default()
 }
 
 /// A server counts its own node's vote without asking. So that vote goes to another node only when the server has
 /// confirmed this, after the vote was stored.
-async fn close_own(host: &impl Host, vote: Vote) -> bool {
+async fn close_own(host: &impl HomeLeaseHost, vote: Vote) -> bool {
     if host.voter(|voter| voter.vote == vote && voter.is_own_closed) == Some(true) {
         return true;
     }
@@ -127,49 +127,55 @@ async fn close_own(host: &impl Host, vote: Vote) -> bool {
 }
 
 /// Answers a member, or this node itself.
-pub async fn answer(host: &impl Host, from: NodeId, ask: Ask) -> Answer {
-    let mut answer = Answer {
+pub async fn answer_request(
+    host: &impl HomeLeaseHost,
+    from: NodeId,
+    request: HomeRequest,
+) -> HomeResponse {
+    let mut answer = HomeResponse {
         able: host.readiness() == Readiness::Able,
-        ..Answer::default()
+        ..HomeResponse::default()
     };
     let before = vote_of(host);
     let mut is_serving = false;
-    if before.home == Some(host.me()) && matches!(ask, Ask::Poll | Ask::Vote { .. }) {
+    if before.home == Some(host.me())
+        && matches!(request, HomeRequest::Poll | HomeRequest::Vote { .. })
+    {
         let lease = host.lease().await;
         let live = lease.filter(|lease| lease.term == before.term && lease.phase != Phase::Closed);
         answer.is_home = live.is_some();
         is_serving = live.is_some_and(|lease| lease.has_majority || lease.phase == Phase::Prepared);
     }
-    match ask {
-        Ask::Poll => {
+    match request {
+        HomeRequest::Poll => {
             read_positions(host, &mut answer).await;
             answer.granted =
                 !is_serving && host.voter(|voter| voter.is_free(host.now())) == Some(true);
         }
-        Ask::Vote { term, released } => {
+        HomeRequest::Vote { term, released } => {
             let vote = Vote {
                 term,
                 home: Some(from),
             };
             let cast = |voter: &mut Voter| {
                 voter.release(released.unwrap_or_default());
-                voter.cast(vote, false, host.now(), host.pace().length)
+                voter.cast_vote(vote, false, host.now(), host.pace().length)
             };
             answer.granted = !is_serving
                 && host.voter(cast) == Some(true)
                 && (from == host.me() || close_own(host, vote).await);
         }
-        Ask::Fence => {
+        HomeRequest::Fence => {
             let fence = host.fence().await;
             read_positions(host, &mut answer).await;
-            let held = answer.held();
+            let held = answer.received_positions();
             answer.positions = None;
             if let Some(((own, sequences), mut positions)) = fence.zip(held) {
                 positions.insert(host.me(), own);
                 (answer.positions, answer.sequences) = (Some(positions), sequences);
             }
         }
-        Ask::TakeOver { term } => {
+        HomeRequest::TakeOver { term } => {
             let released = Vote {
                 term,
                 home: Some(from),
@@ -177,7 +183,7 @@ pub async fn answer(host: &impl Host, from: NodeId, ask: Ask) -> Answer {
             answer.granted = host.voter(|voter| voter.summons = Some(released)).is_some();
             host.wake();
         }
-        Ask::Store(floor) => drop(host.voter(|voter| voter.note_floor(Some(floor)))),
+        HomeRequest::Store(floor) => drop(host.voter(|voter| voter.note_floor(Some(floor)))),
     }
     answer.floor = host.voter(|voter| voter.floor).flatten();
     answer.term = vote_of(host).term;
@@ -186,14 +192,14 @@ pub async fn answer(host: &impl Host, from: NodeId, ask: Ask) -> Answer {
     answer
 }
 
-async fn read_positions(host: &impl Host, answer: &mut Answer) {
+async fn read_positions(host: &impl HomeLeaseHost, answer: &mut HomeResponse) {
     if let Some(spooled) = host.spooled().await {
         (answer.spooled, answer.positions) = (spooled, host.positions().await);
     }
 }
 
 /// Renews the lease of the node that `vote` names. Never returns: drop it when the vote changes.
-pub async fn back(host: &impl Host, vote: Vote) {
+pub async fn renew_grant(host: &impl HomeLeaseHost, vote: Vote) {
     let pace = host.pace();
     let Some(home) = vote.home.filter(|home| *home != host.me()) else {
         return std::future::pending().await;
@@ -205,7 +211,7 @@ pub async fn back(host: &impl Host, vote: Vote) {
             false => None,
         };
         let now = host.now();
-        let until = now.plus(promised(pace.length));
+        let until = now.plus(with_drift_margin(pace.length));
         // The next call makes a grant that begins before `now`.
         let noted = host.voter(|voter| {
             (voter.vote == vote).then_some(())?;
@@ -225,7 +231,7 @@ pub async fn back(host: &impl Host, vote: Vote) {
             host.wake();
         }
         if renewal.is_some() {
-            host.report(|standing| standing.home = is_open.then_some(home));
+            host.report(|view| view.home = is_open.then_some(home));
         }
         let pause = match renewal {
             Some(renewal) if renewal.phase != Phase::Closed && !renewal.granted => Duration::ZERO,
@@ -236,8 +242,8 @@ pub async fn back(host: &impl Host, vote: Vote) {
     }
 }
 
-/// Makes the grant that covers a restart of this agent. [`back`] must have ended.
-pub async fn extend(host: &impl Host) {
+/// Makes the grant that covers a restart of this agent. [`renew_grant`] must have ended.
+pub async fn extend_for_restart(host: &impl HomeLeaseHost) {
     let bind = |voter: &mut Voter| {
         let now = host.now();
         let is_backing = now < voter.bound_until && voter.is_own_closed;

@@ -83,7 +83,7 @@ impl RequestKind {
 
 /// A question to a member.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Ask {
+pub struct SchemaRequest {
     /// What for.
     pub kind: RequestKind,
     /// Which lease.
@@ -112,9 +112,9 @@ pub enum Denial {
     Unable,
 }
 
-/// The answer to an [`Ask`].
+/// The answer to an [`SchemaRequest`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Answer {
+pub struct SchemaResponse {
     /// Why not, if it was denied.
     pub denial: Option<Denial>,
     /// The newest lease that this member has granted, or that the asking node has returned.
@@ -130,7 +130,7 @@ pub struct Answer {
 /// The members whose majority gives the lease: all that have finished joining. Where a record doesn't
 /// say it, because the node starts, it counts: too many are refused, never too few.
 #[must_use]
-pub fn voters(roster: &Roster) -> BTreeSet<NodeId> {
+pub fn lease_voters(roster: &Roster) -> BTreeSet<NodeId> {
     let counts = |node: &NodeId| match roster.record(*node) {
         Some(record) => has_joined(record),
         None => !roster.decree.founder_holds_data,

@@ -26,17 +26,17 @@ pub struct SchemaProgress {
 impl SchemaProgress {
     /// Has it run this change of a node?
     #[must_use]
-    pub fn has(&self, author: NodeId, number: i64) -> bool {
+    pub fn has_run(&self, author: NodeId, number: i64) -> bool {
         self.newest.get(&author) >= Some(&number)
     }
 
     /// The nodes of which another server has run changes that this one lacks.
     #[must_use]
-    pub fn lacks(&self, other: &SchemaProgress) -> Vec<NodeId> {
+    pub fn lacking_authors(&self, other: &SchemaProgress) -> Vec<NodeId> {
         let lacking = other
             .newest
             .iter()
-            .filter(|(author, number)| !self.has(**author, **number));
+            .filter(|(author, number)| !self.has_run(**author, **number));
         lacking.map(|(author, _)| *author).collect()
     }
 }
@@ -85,7 +85,7 @@ pub struct SchemaDifference {
 
 impl SchemaDifference {
     /// Notes that the schemas differ while the two nodes have run these changes. Returns whether that is final.
-    pub fn lasts(&mut self, changes: (u64, u64), now: Mono) -> bool {
+    pub fn note_difference(&mut self, changes: (u64, u64), now: Mono) -> bool {
         self.first = self.first.filter(|(before, _)| *before == changes);
         let (_, since) = self.first.get_or_insert((changes, now));
         now.since(*since) >= DIFFERENT_MAX
@@ -99,9 +99,9 @@ mod tests {
     #[test]
     fn a_difference_is_not_final_while_changes_arrive() {
         let mut difference = SchemaDifference::default();
-        assert!(!difference.lasts((5, 4), Mono(0)));
-        assert!(!difference.lasts((5, 5), Mono(20_000)));
-        assert!(!difference.lasts((5, 5), Mono(34_000)));
-        assert!(difference.lasts((5, 5), Mono(35_000)));
+        assert!(!difference.note_difference((5, 4), Mono(0)));
+        assert!(!difference.note_difference((5, 5), Mono(20_000)));
+        assert!(!difference.note_difference((5, 5), Mono(34_000)));
+        assert!(difference.note_difference((5, 5), Mono(35_000)));
     }
 }

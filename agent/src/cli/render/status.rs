@@ -200,7 +200,11 @@ fn standing(report: &StatusReport, node: &LocalReport) -> String {
     let gate = match node.gate_open {
         true if report.findings.iter().any(refuses_logins) => "applications can't log in here",
         true if report.home.is_reader(report.answered_by.node) => "applications can only read here",
-        true if report.durability.as_ref().is_some_and(|it| it.blocks()) => {
+        true if report
+            .durability
+            .as_ref()
+            .is_some_and(|it| it.blocks_commits()) =>
+        {
             "applications can read here, and their commits wait"
         }
         true => "applications can write here",
@@ -245,7 +249,7 @@ fn serving(report: &StatusReport) -> Option<String> {
         .durability
         .as_ref()
         .map(|durability| match durability.copies {
-            _ if durability.blocks() => "commits wait for more nodes".to_owned(),
+            _ if durability.blocks_commits() => "commits wait for more nodes".to_owned(),
             1 => "commits return when this node has them".to_owned(),
             copies => format!("commits return when {copies} nodes have them"),
         });

@@ -3,7 +3,7 @@
 use crate::config::WriteMode;
 use crate::control::{Act, ActOutcome, ConfigAct, ControlHost};
 use crate::daemon::cluster::membership::{self, Removal, Rotation};
-use crate::daemon::failover::drain::{self, drain};
+use crate::daemon::failover::drain::{self, drain_node};
 use crate::daemon::failover::lease;
 use crate::daemon::health::doctor;
 use crate::daemon::local::server_conf;
@@ -157,13 +157,13 @@ async fn perform(node: &Arc<DaemonContext>, act: Act) -> anyhow::Result<ActOutco
             sequences: names,
             dry_run,
         } => sequences(node, &names, dry_run).await,
-        Act::SchemaLog { limit } => history::log(&node.for_schema, limit).await,
+        Act::SchemaLog { limit } => history::show_log(&node.for_schema, limit).await,
         Act::Doctor => doctor::check(&node.for_health).await,
         Act::Purge {
             older_than,
             dry_run,
         } => conflicts::expiry::purge(&node.for_conflicts, older_than, dry_run).await,
-        Act::SchemaCheck => history::check(&node.for_schema).await,
+        Act::SchemaCheck => history::check_schemas(&node.for_schema).await,
         Act::SchemaAllowWithout { node: wanted } => {
             schema::allow_without(&node.for_schema, &wanted)
         }
@@ -418,7 +418,7 @@ async fn leave(node: &Arc<DaemonContext>, force: bool) -> anyhow::Result<ActOutc
     }
     let mut drained = None;
     if node.cluster.lifecycle().stage == Stage::Ready {
-        drained = Some(drain(&node.for_failover, "this node leaves the mesh").await);
+        drained = Some(drain_node(&node.for_failover, "this node leaves the mesh").await);
     }
     server_conf::set_gate(node, Gate::Shut).await?;
     let last = node.beat(Flush::Now).await?;
@@ -514,7 +514,7 @@ async fn rejoin(node: &DaemonContext, named: &str) -> anyhow::Result<ActOutcome>
     let name = node.settings.node.name.as_str();
     if named == name
         && node.cluster.lifecycle().quarantined.is_none()
-        && let Some(author) = failed_statement::start(&node.for_schema).await?
+        && let Some(author) = failed_statement::start_resync(&node.for_schema).await?
     {
         return Ok(ActOutcome::done(format!(
             "when the others have its changes, {name} blocks clients, is exported and emptied, and is copied from \

@@ -207,17 +207,21 @@ impl MeshHost for MeshService {
         Ok(self.0.run)
     }
 
-    async fn schema_lease(&self, from: NodeId, ask: lease::Ask) -> Result<lease::Answer, Refusal> {
-        schema_votes::answer(&self.0.for_schema, from, &ask).await
+    async fn schema_lease(
+        &self,
+        from: NodeId,
+        ask: lease::SchemaRequest,
+    ) -> Result<lease::SchemaResponse, Refusal> {
+        schema_votes::answer_request(&self.0.for_schema, from, &ask).await
     }
 
     async fn home_lease(
         &self,
         from: NodeId,
-        ask: home_lease::Ask,
+        ask: home_lease::HomeRequest,
         mode: WriteMode,
-    ) -> Result<home_lease::Answer, Refusal> {
-        failover::lease::answer(&self.0.for_failover, from, ask, mode).await
+    ) -> Result<home_lease::HomeResponse, Refusal> {
+        failover::lease::answer_request(&self.0.for_failover, from, ask, mode).await
     }
 
     async fn move_home(&self, to: NodeId) -> Result<(), Refusal> {

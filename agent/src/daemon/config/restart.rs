@@ -1,7 +1,7 @@
 //! Restarts the server if its next start is safe, and returns to the last working configuration if it doesn't come back.
 
 use super::next_start::judge;
-use crate::daemon::failover::drain::drain;
+use crate::daemon::failover::drain::drain_node;
 use crate::daemon::local::server_conf::{blocking, write_file};
 use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::context::ConfigContext;
@@ -94,7 +94,7 @@ async fn restart_drained(node: &ConfigContext) -> anyhow::Result<String> {
     if let Err(error) = record_working(node).await {
         debug!("the working configuration was not recorded: {error:#}");
     }
-    let _drained = drain(&node.for_failover, "PostgreSQL restarts").await;
+    let _drained = drain_node(&node.for_failover, "PostgreSQL restarts").await;
     let outcome = match cycle(node).await? {
         true => Ok("PostgreSQL was restarted by command".to_owned()),
         false => Err(anyhow::anyhow!(fall_back(node, true).await?)),

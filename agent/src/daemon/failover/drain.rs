@@ -18,7 +18,7 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 /// A load balancer asks every few seconds. Where none has asked for this long, nobody is waited for.
-const ASKED_WITHIN: Duration = Duration::from_secs(60);
+const PROBED_WITHIN: Duration = Duration::from_secs(60);
 
 /// Until a load balancer has asked the new home: the packaged example asks a node that said no four times a second.
 const HOME_SEEN: Duration = Duration::from_millis(300);
@@ -30,7 +30,7 @@ const REFUSAL_SEEN: Duration = Duration::from_millis(700);
 const POOLED_AGE_MAX: Duration = Duration::from_millis(1700);
 
 /// Between two looks for sessions without a transaction.
-const LOOK_PERIOD: Duration = Duration::from_millis(20);
+const POLL_PERIOD: Duration = Duration::from_millis(20);
 
 /// How long systemd may take to restart a server that it was asked to restart.
 const RESTART_MAX: Duration = Duration::from_secs(15);
@@ -48,23 +48,23 @@ impl Drop for Drained {
 }
 
 /// Returns when the applications are gone, or have had their time.
-pub async fn drain(node: &Arc<FailoverContext>, because: &'static str) -> Drained {
+pub async fn drain_node(node: &Arc<FailoverContext>, reason: &'static str) -> Drained {
     let _one_at_a_time = node.failover.lock_drain().await;
     let drained = Drained(Arc::clone(node));
     if node.failover.draining().is_some() {
         // `node restart` has moved them, and now systemd asks before it stops the server.
         return drained;
     }
-    let patience = node.settings.network.drain;
+    let time_limit = node.settings.network.drain;
     let asked = node
         .failover
         .balancers
-        .asked_within(ASKED_WITHIN, node.clocks.mono());
-    let waits = asked && !patience.is_zero();
-    if waits && node.home_lease.standing().0.home == Some(node.id()) {
+        .asked_within(PROBED_WITHIN, node.clocks.mono());
+    let waits = asked && !time_limit.is_zero();
+    if waits && node.home_lease.view().0.home == Some(node.id()) {
         node.failover.balancers.tell(ProbeAnswer::Avoid);
         let _ = timeout(
-            (patience / 2).min(REFUSAL_SEEN + POOLED_AGE_MAX),
+            (time_limit / 2).min(REFUSAL_SEEN + POOLED_AGE_MAX),
             await_poolers(node),
         )
         .await;
@@ -72,20 +72,20 @@ pub async fn drain(node: &Arc<FailoverContext>, because: &'static str) -> Draine
         let before = Arc::clone(&node.status());
         node.failover.balancers.tell(ProbeAnswer::Before(before));
     }
-    node.failover.set_draining(Some(because));
+    node.failover.set_draining(Some(reason));
     node.cluster.changed.notify_one();
     super::lease::await_successor(node).await;
     if waits {
         let text = format!(
-            "{because}: applications have up to {} s to move to other nodes",
-            patience.as_secs()
+            "{reason}: applications have up to {} s to move to other nodes",
+            time_limit.as_secs()
         );
         node.event(EventKind::Draining, text);
-        let left = move_away(node, patience).await;
+        let left = move_away(node, time_limit).await;
         if left > 0 {
             let sessions = counted(left, "session", "sessions");
             let text = format!(
-                "{because}: terminating {sessions} whose transaction has outlasted network.drain_s"
+                "{reason}: terminating {sessions} whose transaction has outlasted network.drain_s"
             );
             node.event(EventKind::TransactionsCut, text);
         }
@@ -104,12 +104,12 @@ async fn await_poolers(node: &FailoverContext) {
         .await
         .unwrap_or(false)
     {
-        sleep(LOOK_PERIOD).await;
+        sleep(POLL_PERIOD).await;
     }
 }
 
 /// Returns how many sessions are left.
-async fn move_away(node: &Arc<FailoverContext>, patience: Duration) -> u64 {
+async fn move_away(node: &Arc<FailoverContext>, time_limit: Duration) -> u64 {
     let begun = node.clocks.mono();
     let passed = || node.clocks.mono().since(begun);
     let me = node.id();
@@ -118,10 +118,10 @@ async fn move_away(node: &Arc<FailoverContext>, patience: Duration) -> u64 {
         report.home.mesh.is_some_and(|home| home != me) && report.home.site != Some(me)
     };
     // There may be nobody who can be the home.
-    let _ = timeout(patience / 4, status.wait_for(moved)).await;
-    sleep(HOME_SEEN.min(patience / 4)).await;
+    let _ = timeout(time_limit / 4, status.wait_for(moved)).await;
+    sleep(HOME_SEEN.min(time_limit / 4)).await;
     node.failover.balancers.tell(ProbeAnswer::Avoid);
-    sleep((patience / 2).saturating_sub(passed())).await;
+    sleep((time_limit / 2).saturating_sub(passed())).await;
     loop {
         let left = match node.postgres.instance.end_idle_sessions().await {
             Ok(left) => left,
@@ -130,16 +130,16 @@ async fn move_away(node: &Arc<FailoverContext>, patience: Duration) -> u64 {
                 return 0;
             }
         };
-        if left == 0 || passed() >= patience {
+        if left == 0 || passed() >= time_limit {
             return left;
         }
-        sleep(LOOK_PERIOD).await;
+        sleep(POLL_PERIOD).await;
     }
 }
 
 /// `pgaa-agent node drain`: the server stops next, and may start again.
 pub async fn before_stop(node: &Arc<FailoverContext>) -> ActOutcome {
-    until_restarted(node, drain(node, "PostgreSQL stops").await);
+    until_restarted(node, drain_node(node, "PostgreSQL stops").await);
     let seconds = RESTART_MAX.as_secs();
     ActOutcome::done(format!(
         "applications are directed to other nodes. If PostgreSQL isn't stopped within {seconds} s, they come back"

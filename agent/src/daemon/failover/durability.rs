@@ -16,9 +16,9 @@ use crate::postgres::{self, CommitWaits, Flush, WaitingCommit};
 use log::{debug, warn};
 use pgaa_core::durability::{
     Confirm, Confirmations, DurabilityPolicy, DurabilityReport, Standbys, SubscriberProgress,
-    Subscribers, reaches_other_site, subscribers,
+    Subscribers, eligible_subscribers, reaches_other_site,
 };
-use pgaa_core::home_lease::{Commits, FloorKeeper, Host};
+use pgaa_core::home_lease::{Commits, FloorKeeper, HomeLeaseHost};
 use pgaa_core::ids::NodeId;
 use pgaa_core::lifecycle::Stage;
 use pgaa_core::time::{Mono, Wall};
@@ -53,7 +53,7 @@ pub async fn run(node: Arc<FailoverContext>) {
     loop {
         match keeper.run_once().await {
             Ok(()) if policy.copies < 2 => return std::future::pending().await,
-            Ok(()) => keeper.rest().await,
+            Ok(()) => keeper.await_next_check().await,
             Err(error) => {
                 debug!("the synchronous standbys can't be determined: {error:#}");
                 sleep(REST).await;
@@ -63,18 +63,18 @@ pub async fn run(node: Arc<FailoverContext>) {
 }
 
 /// Sets and reports whom commits wait for, before the first application may write.
-pub async fn begin(node: &Arc<FailoverContext>) -> anyhow::Result<()> {
+pub async fn initialise_standbys(node: &Arc<FailoverContext>) -> anyhow::Result<()> {
     let policy = node.settings.policy.durability;
     let subscribers = subscribers_of(node);
     let all = subscribers.keys().copied().collect();
-    let standbys = standbys(node, &policy, &subscribers, &all);
-    if written(node)? != standbys {
-        write(&node.agent, &standbys).await?;
+    let standbys = standby_names(node, &policy, &subscribers, &all);
+    if stored_standbys(node)? != standbys {
+        write_standbys(&node.agent, &standbys).await?;
     }
     keep_confirm(&node.agent, &subscribers).await?;
     if policy.copies > 1 && node.failover.durability().is_none() {
         let keeper = DurabilityKeeper::new(Arc::clone(node), policy);
-        let report = keeper.observed(&subscribers, &all, None);
+        let report = keeper.build_report(&subscribers, &all, None);
         node.failover.replace_durability(Some(report));
     }
     Ok(())
@@ -89,7 +89,7 @@ struct DurabilityKeeper {
     was_waived: bool,
     confirmations: Confirmations,
     /// Commits that block an apply worker, and since when.
-    in_the_way: BTreeMap<WaitingCommit, Mono>,
+    resync_obstacle: BTreeMap<WaitingCommit, Mono>,
     /// Since when the server has had other standbys than it should.
     differs_since: Option<Mono>,
     written_at: Option<Mono>,
@@ -108,7 +108,7 @@ impl DurabilityKeeper {
             policy,
             floor: FloorKeeper::default(),
             confirmations: Confirmations::default(),
-            in_the_way: BTreeMap::new(),
+            resync_obstacle: BTreeMap::new(),
             differs_since: None,
             written_at: None,
             short: None,
@@ -120,7 +120,7 @@ impl DurabilityKeeper {
     ///
     /// Subscribers confirm what isn't replicated (temporary tables, other databases) only together with the
     /// next row that is. So a commit that still waits at the second look gets a heartbeat.
-    async fn rest(&self) {
+    async fn await_next_check(&self) {
         let since = self.node.clocks.mono();
         let mut before = None;
         // An election waits for the next turn.
@@ -144,12 +144,12 @@ impl DurabilityKeeper {
     }
 
     async fn run_once(&mut self) -> anyhow::Result<()> {
-        if self.policy.copies < 2 && written(&self.node)?.is_empty() {
+        if self.policy.copies < 2 && stored_standbys(&self.node)?.is_empty() {
             return Ok(());
         }
         // No other node's commit waits for the only writer, except a former home's, which that node releases.
         let is_only_writer = self.node.settings.writes.mode == WriteMode::Home
-            && self.node.home_lease.standing().0.home == Some(self.node.id());
+            && self.node.home_lease.view().0.home == Some(self.node.id());
         let waits = self
             .node
             .postgres
@@ -158,7 +158,7 @@ impl DurabilityKeeper {
             .await?;
         let now = self.node.clocks.mono();
         let subscribers = subscribers_of(&self.node);
-        let progress = progress(&waits, &subscribers);
+        let progress = subscriber_progress(&waits, &subscribers);
         let members = subscribers.keys().copied().collect();
         self.confirmations
             .note_progress(&members, &progress, now, self.policy.wait);
@@ -166,7 +166,7 @@ impl DurabilityKeeper {
         // A full disk must not keep the others from going on.
         let kept = self.decide(&subscribers, &confirming, &waits).await;
         self.report(&subscribers, &waits, now);
-        self.release(&waits, now).await?;
+        self.release_blocking_commits(&waits, now).await?;
         kept.and(keep_confirm(&self.node.agent, &subscribers).await)
     }
 
@@ -180,7 +180,7 @@ impl DurabilityKeeper {
         let (host, mut floor) = (LeaseHost::new(&node), std::mem::take(&mut self.floor));
         self.policy = node.settings.policy.durability;
         let (keeps_floor, strict) = (host.keeps_floor(), self.policy.strict);
-        let lacks_copies = confirming.len() < self.policy.others()
+        let lacks_copies = confirming.len() < self.policy.other_copies()
             || self.policy.sites > 1 && !reaches_other_site(subscribers, confirming);
         let mut commits = ServerCommits {
             keeper: self,
@@ -191,7 +191,7 @@ impl DurabilityKeeper {
         };
         if keeps_floor {
             floor
-                .turn(&host, &mut commits, lacks_copies && has_witness(&node))
+                .step(&host, &mut commits, lacks_copies && has_witness(&node))
                 .await;
         } else {
             commits.set(strict).await;
@@ -202,21 +202,26 @@ impl DurabilityKeeper {
     }
 
     /// Has the server wait for these, and no others.
-    async fn keep(&mut self, standbys: &str, waits: &CommitWaits, now: Mono) -> anyhow::Result<()> {
+    async fn apply_standbys(
+        &mut self,
+        standbys: &str,
+        waits: &CommitWaits,
+        now: Mono,
+    ) -> anyhow::Result<()> {
         // `strict` may have changed since the agent's last start.
         let is_current = self.written_at.is_some() || standbys.is_empty();
-        if is_current && waits.standbys == standbys && written(&self.node)? == standbys {
+        if is_current && waits.standbys == standbys && stored_standbys(&self.node)? == standbys {
             self.differs_since = None;
             return Ok(());
         }
-        let is_written = written(&self.node)? == standbys;
+        let is_written = stored_standbys(&self.node)? == standbys;
         self.differs_since.get_or_insert(now);
         let lately = self.written_at.is_some_and(|at| now.since(at) < REWRITE);
         if lately && is_written {
             return Ok(());
         }
         self.written_at = Some(now);
-        write(&self.node.agent, standbys).await?;
+        write_standbys(&self.node.agent, standbys).await?;
         if !is_written {
             // The server gets time to reload each new value.
             self.differs_since = Some(now);
@@ -225,7 +230,7 @@ impl DurabilityKeeper {
     }
 
     fn report(&mut self, subscribers: &Subscribers, waits: &CommitWaits, now: Mono) {
-        if self.policy.copies < 2 || !serves(&self.node) {
+        if self.policy.copies < 2 || !takes_writes(&self.node) {
             self.short = None;
             self.node.failover.replace_durability(None);
             return;
@@ -234,8 +239,9 @@ impl DurabilityKeeper {
             .differs_since
             .filter(|since| now.since(*since) > RELOAD_MAX)
             .map(|_| waits.standbys.clone());
-        let mut report = self.observed(subscribers, &self.confirmations.confirming(), overridden);
-        self.tell(&report, now);
+        let mut report =
+            self.build_report(subscribers, &self.confirmations.confirming(), overridden);
+        self.emit_events(&report, now);
         // Copies count only once the server waits for them.
         if self.differs_since.is_some() && !report.is_short() {
             return;
@@ -244,15 +250,15 @@ impl DurabilityKeeper {
             let ago_ms = i64::try_from(now.since(since).as_millis()).unwrap_or(i64::MAX);
             Wall(self.node.clocks.wall().0.saturating_sub(ago_ms))
         });
-        let blocks = report.blocks();
+        let blocks = report.blocks_commits();
         let before = self.node.failover.replace_durability(Some(report));
-        if before.is_some_and(|before| before.blocks()) != blocks {
+        if before.is_some_and(|before| before.blocks_commits()) != blocks {
             // Load balancers are told by the loop.
             self.node.cluster.changed.notify_one();
         }
     }
 
-    fn observed(
+    fn build_report(
         &self,
         subscribers: &Subscribers,
         confirming: &BTreeSet<NodeId>,
@@ -266,7 +272,7 @@ impl DurabilityKeeper {
         });
         let others = match overridden {
             Some(_) => 0,
-            None => confirming.len().min(self.policy.others()),
+            None => confirming.len().min(self.policy.other_copies()),
         };
         DurabilityReport {
             copies_wanted: self.policy.copies,
@@ -277,7 +283,7 @@ impl DurabilityKeeper {
             strict: self.policy.strict
                 && !(self.policy.trusts_witness
                     && has_witness(&self.node)
-                    && self.node.home_lease.standing().0.home != Some(self.node.id())),
+                    && self.node.home_lease.view().0.home != Some(self.node.id())),
             short_since: None,
             silent: names.into_iter().flatten().collect(),
             overridden,
@@ -286,7 +292,7 @@ impl DurabilityKeeper {
     }
 
     /// Events say from when to when there were too few copies.
-    fn tell(&mut self, report: &DurabilityReport, now: Mono) {
+    fn emit_events(&mut self, report: &DurabilityReport, now: Mono) {
         match (report.is_short(), self.short) {
             (true, None) => self.short = Some((now, false)),
             (true, Some((since, false))) if now.since(since) >= SHORT_MIN => {
@@ -296,9 +302,9 @@ impl DurabilityKeeper {
                 }
             }
             (true, Some(_)) | (false, None) => {}
-            (false, Some((since, told))) => {
+            (false, Some((since, reported))) => {
                 self.short = None;
-                if told {
+                if reported {
                     let text = format!(
                         "commits return when {} nodes have them; for {} s before, fewer had them",
                         report.copies,
@@ -311,11 +317,15 @@ impl DurabilityKeeper {
     }
 
     /// Releases commits that have blocked an apply worker for too long.
-    async fn release(&mut self, waits: &CommitWaits, now: Mono) -> anyhow::Result<()> {
-        self.in_the_way
-            .retain(|commit, _| waits.in_the_way.contains(commit));
-        for commit in &waits.in_the_way {
-            let since = *self.in_the_way.entry(*commit).or_insert(now);
+    async fn release_blocking_commits(
+        &mut self,
+        waits: &CommitWaits,
+        now: Mono,
+    ) -> anyhow::Result<()> {
+        self.resync_obstacle
+            .retain(|commit, _| waits.resync_obstacle.contains(commit));
+        for commit in &waits.resync_obstacle {
+            let since = *self.resync_obstacle.entry(*commit).or_insert(now);
             if now.since(since) < IN_THE_WAY_MAX {
                 continue;
             }
@@ -349,14 +359,14 @@ impl ServerCommits<'_> {
         let keeper = &mut *self.keeper;
         keeper.policy.strict = strict;
         keeper.was_waived |= !strict;
-        let standbys = standbys(
+        let standbys = standby_names(
             &keeper.node,
             &keeper.policy,
             self.subscribers,
             self.confirming,
         );
         self.outcome = keeper
-            .keep(&standbys, self.waits, keeper.node.clocks.mono())
+            .apply_standbys(&standbys, self.waits, keeper.node.clocks.mono())
             .await;
         self.outcome.is_ok() && self.waits.standbys == standbys
     }
@@ -379,31 +389,31 @@ impl Commits for ServerCommits<'_> {
 }
 
 /// May applications write here?
-fn serves(node: &AgentState) -> bool {
+fn takes_writes(node: &AgentState) -> bool {
     node.cluster.lifecycle().stage == Stage::Ready
 }
 
 pub(super) fn subscribers_of(node: &AgentState) -> Subscribers {
     let found = node
         .cluster
-        .with_roster(|roster| subscribers(roster, node.id(), &node.settings.node.site));
+        .with_roster(|roster| eligible_subscribers(roster, node.id(), &node.settings.node.site));
     found.unwrap_or_default()
 }
 
 /// The value of `synchronous_standby_names`.
-fn standbys(
+fn standby_names(
     node: &AgentState,
     policy: &DurabilityPolicy,
     subscribers: &Subscribers,
     confirming: &BTreeSet<NodeId>,
 ) -> String {
-    match serves(node) {
-        true => Standbys::wanted(policy, subscribers, confirming).to_string(),
+    match takes_writes(node) {
+        true => Standbys::wanted_standbys(policy, subscribers, confirming).to_string(),
         false => String::new(),
     }
 }
 
-fn progress(waits: &CommitWaits, subscribers: &Subscribers) -> SubscriberProgress {
+fn subscriber_progress(waits: &CommitWaits, subscribers: &Subscribers) -> SubscriberProgress {
     let confirmed = subscribers
         .iter()
         .filter_map(|(node, it)| Some((*node, *waits.confirmed.get(&it.name)?)));
@@ -430,13 +440,13 @@ async fn keep_confirm(node: &Arc<AgentState>, subscribers: &Subscribers) -> anyh
     write_settings(node).await
 }
 
-fn written(node: &AgentState) -> anyhow::Result<String> {
+fn stored_standbys(node: &AgentState) -> anyhow::Result<String> {
     let bytes = durable::read(&postgres::standbys_file(&node.settings))?;
     Ok(String::from_utf8_lossy(&bytes.unwrap_or_default()).into_owned())
 }
 
 /// Writes down whom commits wait for, for the server's settings to be made from, and has them read.
-async fn write(node: &Arc<AgentState>, standbys: &str) -> anyhow::Result<()> {
+async fn write_standbys(node: &Arc<AgentState>, standbys: &str) -> anyhow::Result<()> {
     let file = postgres::standbys_file(&node.settings);
     match standbys {
         "" => durable::remove(&file)?,

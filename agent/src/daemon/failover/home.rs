@@ -4,7 +4,7 @@
 use super::pings;
 use crate::daemon::state::context::FailoverContext;
 use crate::events::EventKind;
-use pgaa_core::home::{HomeAnnouncement, HomeCandidate, HomeVacancy, Writable, decide};
+use pgaa_core::home::{HomeAnnouncement, HomeCandidate, HomeVacancy, Writable, decide_home};
 use pgaa_core::home_lease::Readiness;
 use pgaa_core::ids::NodeId;
 use pgaa_core::plan::{Inputs, clock, state_of};
@@ -23,11 +23,11 @@ impl HomeElection {
     /// Is this node about to take over, if nothing changes?
     #[must_use]
     pub fn wait(&self) -> bool {
-        self.mesh.waits() || self.site.waits()
+        self.mesh.awaits_turn() || self.site.awaits_turn()
     }
 
     /// Decides, and returns what this node says of it to others and to people.
-    pub fn turn(
+    pub fn decide(
         &mut self,
         node: &FailoverContext,
         inputs: &Inputs<'_>,
@@ -36,13 +36,20 @@ impl HomeElection {
             return Default::default();
         };
         let own = roster.records.get(&inputs.me);
-        let said = own.map(|record| record.home).unwrap_or_default();
-        let able = takes_writes(inputs) && withheld(node).is_none();
+        let announcement = own.map(|record| record.home).unwrap_or_default();
+        let able = takes_writes(inputs) && unready_reason(node).is_none();
         if node.settings.writes.has_lease() {
-            return leased(node, inputs, HomeAnnouncement { able, ..said });
+            return apply_lease(
+                node,
+                inputs,
+                HomeAnnouncement {
+                    able,
+                    ..announcement
+                },
+            );
         }
         let heard = node.cluster.exchanged_with();
-        let pace = pings::pace(node);
+        let pace = pings::home_pace(node);
         let answering = node
             .failover
             .answers
@@ -54,9 +61,9 @@ impl HomeElection {
                 node: id,
                 ordinal: record.and_then(|record| record.ordinal),
                 reachable,
-                standing: match (id == inputs.me, reachable) {
+                writable: match (id == inputs.me, reachable) {
                     (true, _) => own_standing(inputs, able),
-                    (false, true) => record.map_or(Writable::Silent, standing),
+                    (false, true) => record.map_or(Writable::Silent, writability_of),
                     (false, false) => Writable::Silent,
                 },
                 claim: record.map_or(0, |record| claim(&record.home)),
@@ -67,7 +74,7 @@ impl HomeElection {
             .iter()
             .map(|id| member(*id, |word| word.mesh))
             .collect();
-        let mesh = decide(inputs.now, inputs.me, &all, &pace, &mut self.mesh);
+        let mesh = decide_home(inputs.now, inputs.me, &all, &pace, &mut self.mesh);
         let site = &node.settings.node.site;
         let here = members.iter().filter(|id| {
             let record = roster.records.get(id);
@@ -75,8 +82,8 @@ impl HomeElection {
                 || record.is_some_and(|record| record.site == *site)
         });
         let near: Vec<HomeCandidate> = here.map(|id| member(*id, |word| word.site)).collect();
-        let site = decide(inputs.now, inputs.me, &near, &pace, &mut self.site);
-        if mesh.claim > said.mesh {
+        let site = decide_home(inputs.now, inputs.me, &near, &pace, &mut self.site);
+        if mesh.claim > announcement.mesh {
             let text = "this node is now the home (/home): applications that use a single writer write here";
             node.event(EventKind::HomeTaken, text);
         }
@@ -95,7 +102,7 @@ impl HomeElection {
 }
 
 /// The holder of the lease is the home, also of its site.
-fn leased(
+fn apply_lease(
     node: &FailoverContext,
     inputs: &Inputs<'_>,
     announcement: HomeAnnouncement,
@@ -107,7 +114,7 @@ fn leased(
             false => Readiness::Unable,
         },
     );
-    let mesh = node.home_lease.standing().0.home;
+    let mesh = node.home_lease.view().0.home;
     let record = |home: &NodeId| inputs.roster?.records.get(home);
     let site =
         mesh.filter(|home| record(home).is_some_and(|it| it.site == node.settings.node.site));
@@ -128,11 +135,13 @@ fn leased(
 
 /// Why load balancers should avoid this node, although it takes writes.
 #[must_use]
-pub fn withheld(node: &FailoverContext) -> Option<String> {
+pub fn unready_reason(node: &FailoverContext) -> Option<String> {
     let draining = node.failover.draining().map(str::to_owned);
     let blocked = || {
         let durability = node.failover.durability();
-        let blocked = durability.as_ref().filter(|report| report.blocks())?;
+        let blocked = durability
+            .as_ref()
+            .filter(|report| report.blocks_commits())?;
         Some(format!("durability.strict: {}", blocked.in_words()))
     };
     let closed = || admits_nobody(node).then(|| "PostgreSQL accepts no new connections".to_owned());
@@ -167,7 +176,7 @@ fn own_standing(inputs: &Inputs<'_>, able: bool) -> Writable {
     }
 }
 
-fn standing(record: &NodeRecord) -> Writable {
+fn writability_of(record: &NodeRecord) -> Writable {
     match record.state {
         _ if record.home.able => Writable::Able,
         // Its server doesn't answer; most likely it is back in a moment.

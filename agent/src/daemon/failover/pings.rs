@@ -17,7 +17,7 @@ use tokio::time::timeout;
 
 /// How fast the home moves. Asking often costs a node at rest as much as everything else that its agent does.
 #[must_use]
-pub fn pace(node: &AgentState) -> HomePace {
+pub fn home_pace(node: &AgentState) -> HomePace {
     let network = &node.settings.network;
     let is_awaited = network.probes.is_some() || node.settings.writes.has_lease();
     match network.profile {
@@ -27,16 +27,16 @@ pub fn pace(node: &AgentState) -> HomePace {
 }
 
 /// Asks until the task is dropped, and wakes the loop when somebody begins or ceases to answer.
-pub async fn ask_all(node: Arc<FailoverContext>) {
-    let pace = pace(&node);
+pub async fn request_all(node: Arc<FailoverContext>) {
+    let pace = home_pace(&node);
     let mut questions = JoinSet::new();
     let mut before = BTreeSet::new();
     loop {
-        node.clocks.pulse(pace.ask_period).await;
+        node.clocks.pulse(pace.ping_period).await;
         // None takes longer than an answer counts, so they don't pile up.
         while questions.try_join_next().is_some() {}
         for (member, address) in node.cluster.others() {
-            let question = ask(Arc::clone(&node), member, address);
+            let question = ping_member(Arc::clone(&node), member, address);
             questions.spawn(timeout(pace.answer_age_max, question));
         }
         let answering = node
@@ -50,11 +50,11 @@ pub async fn ask_all(node: Arc<FailoverContext>) {
     }
 }
 
-async fn ask(node: Arc<FailoverContext>, member: NodeId, address: SocketAddr) {
-    let asked_at = node.clocks.mono();
+async fn ping_member(node: Arc<FailoverContext>, member: NodeId, address: SocketAddr) {
+    let sent_at = node.clocks.mono();
     let generation = node.identity.generation();
     if node.peers.ping(member, address, generation).await.is_ok() {
-        node.failover.answers.note(member, asked_at);
-        node.cluster.note_ping(member, asked_at);
+        node.failover.answers.note(member, sent_at);
+        node.cluster.note_ping(member, sent_at);
     }
 }

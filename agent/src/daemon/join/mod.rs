@@ -551,7 +551,7 @@ impl JoinHost for Joiner<'_> {
     }
 
     fn wanted_source(&self) -> Option<NodeId> {
-        failed_statement::source(self.0)
+        failed_statement::resync_source(self.0)
     }
 
     fn has_diverged(&self) -> bool {

@@ -231,11 +231,11 @@ async fn one(node: &Arc<DaemonContext>, action: &Action, dsns: &Dsns) -> anyhow:
         Action::OpenGate => {
             // Before anybody can change the schema here.
             let lifecycle = node.cluster.lifecycle();
-            let replicated = lease::replicates(lifecycle.stage);
+            let replicated = lease::replicates_schema(lifecycle.stage);
             sql.ddl
                 .replicate_schema(replicated, lifecycle.ordinal)
                 .await?;
-            durability::begin(&node.for_failover).await?;
+            durability::initialise_standbys(&node.for_failover).await?;
             set_gate(node, Gate::Open).await
         }
         Action::ShutGate => set_gate(node, Gate::Shut).await,
@@ -257,7 +257,7 @@ async fn one(node: &Arc<DaemonContext>, action: &Action, dsns: &Dsns) -> anyhow:
         Action::FinishLeaving => leave(node).await,
         Action::TakeOrdinal { ordinal } => {
             // Event triggers need it as soon as the schema can change.
-            let replicated = lease::replicates(node.cluster.lifecycle().stage);
+            let replicated = lease::replicates_schema(node.cluster.lifecycle().stage);
             sql.ddl.replicate_schema(replicated, Some(*ordinal)).await?;
             node.cluster
                 .update_lifecycle(|lifecycle| lifecycle.ordinal = Some(*ordinal))?;

@@ -184,7 +184,7 @@ impl Reconciler {
             node.for_clock.skew.request_measurement();
         }
         clock::note_distrust(&node.for_clock, &mut self.distrust, &inputs);
-        let (word, home) = self.homes.turn(&node.for_failover, &inputs);
+        let (word, home) = self.homes.decide(&node.for_failover, &inputs);
         // One that can't be the home would wait for ever.
         let takes_over = word.able && self.homes.wait();
         let report = self.report(&observation, &plan, home);
@@ -489,7 +489,7 @@ fn apply_failures(node: &DaemonContext, roster: Option<&Roster>) -> BTreeMap<Nod
     for one in node.for_conflicts.conflicts.undecided().iter() {
         failures.insert(one.provider, one.failure(&names(one.provider)));
     }
-    failures.extend(order::failure(&node.for_schema));
+    failures.extend(order::divergence_failure(&node.for_schema));
     failures
 }
 

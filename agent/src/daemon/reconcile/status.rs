@@ -70,7 +70,7 @@ pub fn status_inputs(node: &DaemonContext, now: Now, since: Wall) -> StatusInput
         proofs: node.for_backup.backups.proofs().clone(),
         backup: node.for_backup.backups.report(),
         conflicts: node.for_conflicts.conflicts.report().clone(),
-        withheld: home::withheld(&node.for_failover),
+        withheld: home::unready_reason(&node.for_failover),
         oldest_transaction_ms: *node.for_health.health.oldest_transaction_ms.lock(),
         home: HomeReport::default(),
         durability: node.for_failover.failover.durability().clone(),
@@ -171,13 +171,13 @@ fn findings(node: &DaemonContext) -> Vec<Finding> {
     findings.extend(unproven(node));
     findings.extend(node.for_failover.failover.refusal().map(|it| it.finding()));
     findings.extend(node.for_failover.failover.flow().1.clone());
-    findings.extend(lease::findings(&node.for_failover));
+    findings.extend(lease::lease_findings(&node.for_failover));
     findings.extend(node.for_backup.backups.findings());
     findings.extend(unread_conflicts(node));
     findings.extend(stuck_edges(node));
     findings.extend(node.for_health.health.stalls.lock().iter().cloned());
     findings.extend(undecided_conflicts(node));
-    findings.extend(schema::findings(&node.for_schema));
+    findings.extend(schema::schema_findings(&node.for_schema));
     let problems = node.for_join.join.problems();
     findings.extend(problems.iter().map(|problem| Finding {
         severity: Health::Degraded,

@@ -20,7 +20,7 @@ const RETRY: Duration = Duration::from_secs(5);
 
 /// Has this node resynchronised from the author of a statement that fails here. Returns the author's name; `None` if no
 /// statement fails.
-pub async fn start(node: &SchemaContext) -> Result<Option<String>> {
+pub async fn start_resync(node: &SchemaContext) -> Result<Option<String>> {
     let lifecycle = node.cluster.lifecycle();
     let Some(roster) = node
         .cluster
@@ -53,7 +53,7 @@ pub async fn start(node: &SchemaContext) -> Result<Option<String>> {
 }
 
 /// The member that this node is to be copied from, unless it was removed meanwhile.
-pub fn source(node: &AgentState) -> Option<NodeId> {
+pub fn resync_source(node: &AgentState) -> Option<NodeId> {
     let author = node.cluster.lifecycle().copy_from?;
     node.cluster
         .with_roster(|roster| roster.records.contains_key(&author))?
@@ -62,7 +62,7 @@ pub fn source(node: &AgentState) -> Option<NodeId> {
 
 /// Before this node is emptied, when the source has received all its changes.
 pub async fn keep_discarded(node: &SchemaContext) -> Result<()> {
-    let Some(author) = source(node) else {
+    let Some(author) = resync_source(node) else {
         return Ok(());
     };
     let kept = node
@@ -77,7 +77,7 @@ pub async fn keep_discarded(node: &SchemaContext) -> Result<()> {
 pub async fn run(node: Arc<SchemaContext>) {
     let mut stage = node.cluster.stage.subscribe();
     while stage.wait_for(|stage| *stage == Stage::Ready).await.is_ok() {
-        if let Err(error) = resend(&node).await {
+        if let Err(error) = resend_kept_changes(&node).await {
             warn!("changes from before a resynchronisation are written later: {error}");
             sleep(RETRY).await;
         } else if stage.changed().await.is_err() {
@@ -86,11 +86,11 @@ pub async fn run(node: Arc<SchemaContext>) {
     }
 }
 
-async fn resend(node: &SchemaContext) -> Result<(), SqlError> {
+async fn resend_kept_changes(node: &SchemaContext) -> Result<(), SqlError> {
     let mut migrated = node.server.watch_migrated();
     let is_migrated = migrated.wait_for(|migrated| *migrated).await.is_ok();
     // An attempt has failed, and the node still has its own rows.
-    if !is_migrated || source(node).is_some() {
+    if !is_migrated || resync_source(node).is_some() {
         return Ok(());
     }
     node.postgres.ddl.resend_discarded().await?;

@@ -20,16 +20,16 @@ const ANSWER_MAX: Duration = Duration::from_secs(2);
 type NewestChanges = BTreeMap<String, Option<SchemaProgress>>;
 
 /// `schema log`
-pub async fn log(node: &SchemaContext, limit: u32) -> anyhow::Result<ActOutcome> {
+pub async fn show_log(node: &SchemaContext, limit: u32) -> anyhow::Result<ActOutcome> {
     let changes = node.postgres.ddl.newest_schema_changes(limit).await?;
-    let others = ask_others(node).await;
+    let others = request_others(node).await;
     let mut lines: Vec<String> = Vec::new();
     let mut rows: Vec<Value> = Vec::new();
     for change in &changes {
-        let from = name(node, change.node);
+        let from = member_name(node, change.node);
         let [mut on, missing, unknown] =
-            [Some(true), Some(false), None].map(|has| members(&others, change, has));
-        on.push(name(node, node.id()));
+            [Some(true), Some(false), None].map(|has| members_by_state(&others, change, has));
+        on.push(member_name(node, node.id()));
         on.sort();
         let places = [
             ("on", &on),
@@ -58,16 +58,16 @@ pub async fn log(node: &SchemaContext, limit: u32) -> anyhow::Result<ActOutcome>
     Ok(ActOutcome::done(lines.join("\n")).with_json(Value::Array(rows)))
 }
 
-fn name(node: &AgentState, of: NodeId) -> String {
+fn member_name(node: &AgentState, of: NodeId) -> String {
     let known = node.cluster.with_roster(|roster| roster.name_of(of));
     known.unwrap_or_else(|| of.to_string())
 }
 
-async fn ask_others(node: &AgentState) -> NewestChanges {
-    let ask = |(member, _)| async move {
+async fn request_others(node: &AgentState) -> NewestChanges {
+    let call = |(member, _)| async move {
         let asked = async { provider(node, member)?.schema_progress().await };
         let answer = timeout(ANSWER_MAX, asked).await;
-        (name(node, member), answer.ok().and_then(Result::ok))
+        (member_name(node, member), answer.ok().and_then(Result::ok))
     };
     let has_server = |(member, _): &(NodeId, _)| {
         node.cluster
@@ -79,7 +79,7 @@ async fn ask_others(node: &AgentState) -> NewestChanges {
             .others()
             .into_iter()
             .filter(has_server)
-            .map(ask),
+            .map(call),
     )
     .await
     .into_iter()
@@ -87,8 +87,8 @@ async fn ask_others(node: &AgentState) -> NewestChanges {
 }
 
 /// The members that have a change, that lack it, or of which that is unknown.
-fn members(others: &NewestChanges, change: &PastChange, has: Option<bool>) -> Vec<String> {
-    let covers = |run: &SchemaProgress| run.has(change.node, change.number);
+fn members_by_state(others: &NewestChanges, change: &PastChange, has: Option<bool>) -> Vec<String> {
+    let covers = |run: &SchemaProgress| run.has_run(change.node, change.number);
     let found = others
         .iter()
         .filter(|(_, newest)| newest.as_ref().map(covers) == has);
@@ -96,7 +96,7 @@ fn members(others: &NewestChanges, change: &PastChange, has: Option<bool>) -> Ve
 }
 
 /// `schema check`
-pub async fn check(node: &SchemaContext) -> anyhow::Result<ActOutcome> {
+pub async fn check_schemas(node: &SchemaContext) -> anyhow::Result<ActOutcome> {
     let found = node.postgres.ddl.check_schema().await?;
     let one = |(what, help): &(String, String)| format!("{what}\n  -> {help}");
     let lines: Vec<String> = found.iter().map(one).collect();

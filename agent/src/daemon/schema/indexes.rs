@@ -25,14 +25,14 @@ pub(super) async fn run(node: &SchemaContext) {
         let dropped = drop_abandoned(node).await;
         // New indexes don't wait for those that have failed.
         let retries = node.clocks.mono() >= retry_at;
-        let problems = create(node, retries).await;
+        let problems = create_pending(node, retries).await;
         if retries && problems.as_ref().is_ok_and(Vec::is_empty) {
             pause = AFTER_FAILURE;
         } else if retries {
             retry_at = node.clocks.mono().plus(pause);
             pause = (pause * 2).min(AFTER_FAILURES_MAX);
         }
-        let created = problems.map(|problems| tell(node, problems));
+        let created = problems.map(|problems| report_problems(node, problems));
         runner.finish(dropped.and(created).map_err(Into::into));
     }
 }
@@ -49,7 +49,7 @@ async fn drop_abandoned(node: &SchemaContext) -> Result<(), SqlError> {
 }
 
 /// Creates those that wait, and says meanwhile how far it is. Returns what went wrong.
-async fn create(node: &SchemaContext, again: bool) -> Result<Vec<String>, SqlError> {
+async fn create_pending(node: &SchemaContext, again: bool) -> Result<Vec<String>, SqlError> {
     let mut work = pin!(node.postgres.ddl.create_awaited_indexes(again));
     loop {
         tokio::select! {
@@ -62,7 +62,7 @@ async fn create(node: &SchemaContext, again: bool) -> Result<Vec<String>, SqlErr
     }
 }
 
-fn tell(node: &SchemaContext, problems: Vec<String>) {
+fn report_problems(node: &SchemaContext, problems: Vec<String>) {
     let progress = Vec::new();
     let before = node
         .schema

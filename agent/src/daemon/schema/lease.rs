@@ -7,7 +7,7 @@
 use super::order::{catch_up, is_absent};
 use super::report::in_words;
 use crate::daemon::state::context::SchemaContext;
-use crate::daemon::state::schema_votes::{answer, members, without};
+use crate::daemon::state::schema_votes::{answer_request, voting_members, waived_members};
 use crate::events::EventKind;
 use crate::postgres::LeaseListener;
 use log::{debug, warn};
@@ -19,7 +19,7 @@ use pgaa_core::schema::lease::claim::{
     FoundLease, LeaseAction, LeaseClaim, LeaseObservation, LeaseVoters,
 };
 use pgaa_core::schema::lease::voter::Voter;
-use pgaa_core::schema::lease::{Answer, Ask, RequestKind, Term};
+use pgaa_core::schema::lease::{RequestKind, SchemaRequest, SchemaResponse, Term};
 use pgaa_core::state::NodeState;
 use pgaa_core::time::Mono;
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,14 +32,14 @@ use tokio::time::sleep;
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// How often those who wait are told why.
-const TELL: Duration = Duration::from_secs(3);
+const REPORT_PERIOD: Duration = Duration::from_secs(3);
 
 /// An answer that has arrived: of whom, to the question for which lease, and when that was asked.
-type VoteReply = (NodeId, (Term, Mono), Answer);
+type VoteReply = (NodeId, (Term, Mono), SchemaResponse);
 
 /// Are schema changes of a node in this stage replicated?
 #[must_use]
-pub fn replicates(stage: Stage) -> bool {
+pub fn replicates_schema(stage: Stage) -> bool {
     match stage {
         Stage::Ready | Stage::Resyncing | Stage::Leaving => true,
         Stage::Single | Stage::Founding | Stage::Joining(_) | Stage::Left => false,
@@ -55,7 +55,7 @@ pub async fn run(node: Arc<SchemaContext>) {
         if migrated.wait_for(|migrated| *migrated).await.is_err() {
             return;
         }
-        let Err(error) = serve(&node, &mut joins).await else {
+        let Err(error) = serve_stage(&node, &mut joins).await else {
             continue;
         };
         node.schema.votes.set_able(false);
@@ -70,9 +70,9 @@ pub async fn run(node: Arc<SchemaContext>) {
 }
 
 /// Ends when the stage of this node has changed. `joins` is set from the beginning of a join until its end is handled.
-async fn serve(node: &Arc<SchemaContext>, joins: &mut bool) -> anyhow::Result<()> {
+async fn serve_stage(node: &Arc<SchemaContext>, joins: &mut bool) -> anyhow::Result<()> {
     let mut stage = node.cluster.stage.subscribe();
-    let replicated = replicates(*stage.borrow_and_update());
+    let replicated = replicates_schema(*stage.borrow_and_update());
     let ordinal = node.cluster.lifecycle().ordinal;
     node.postgres
         .ddl
@@ -83,7 +83,7 @@ async fn serve(node: &Arc<SchemaContext>, joins: &mut bool) -> anyhow::Result<()
     }
     *joins = !replicated;
     let mut keeper = LeaseKeeper::start(node).await?;
-    node.schema.votes.set_able(keeper.claim.settled());
+    node.schema.votes.set_able(keeper.claim.is_settled());
     loop {
         tokio::select! {
             turned = keeper.run_once(), if replicated => turned?,
@@ -95,14 +95,14 @@ async fn serve(node: &Arc<SchemaContext>, joins: &mut bool) -> anyhow::Result<()
 struct LeaseKeeper<'a> {
     node: &'a Arc<SchemaContext>,
     claim: LeaseClaim,
-    look: LeaseObservation,
+    observation: LeaseObservation,
     uses: i64,
     /// The last lease that transactions could use.
     opened: Term,
     /// See [`catch_up`].
     missed: Option<u64>,
     bell: Option<LeaseListener>,
-    told: Option<Mono>,
+    reported: Option<Mono>,
     answers: (mpsc::Sender<VoteReply>, mpsc::Receiver<VoteReply>),
 }
 
@@ -116,17 +116,17 @@ struct ClaimContext {
 
 impl ClaimContext {
     fn of(node: &SchemaContext) -> ClaimContext {
-        let mut members = members(node);
+        let mut members = voting_members(node);
         members.insert(node.id());
         let ordinals = node
             .cluster
-            .with_roster(|roster| followed(roster, node.id()));
+            .with_roster(|roster| followed_members(roster, node.id()));
         let mut reachable = ordinals.unwrap_or_default();
         reachable.retain(|member, _| !is_absent(node, *member));
         ClaimContext {
             ordinal: node.cluster.lifecycle().ordinal.unwrap_or(Ordinal(0)),
             members,
-            without: without(node),
+            without: waived_members(node),
             reachable,
         }
     }
@@ -138,31 +138,31 @@ impl ClaimContext {
             without: &self.without,
             reachable: &self.reachable,
             newest: voter.granted().term,
-            awaited: voter.awaited(me, now),
+            awaited: voter.is_awaited(me, now),
         }
     }
 }
 
 impl<'a> LeaseKeeper<'a> {
     async fn start(node: &'a Arc<SchemaContext>) -> anyhow::Result<LeaseKeeper<'a>> {
-        let seen = node.postgres.ddl.look_at_schema_lease(&[]).await?;
+        let observation = node.postgres.ddl.observe_schema_lease(&[]).await?;
         let now = node.clocks.mono();
         node.schema
             .votes
-            .with_voter(|voter| voter.note_last(seen.last));
-        let open = seen.open_us.map(|left_us| FoundLease {
-            term: seen.last,
+            .with_voter(|voter| voter.note_last(observation.last));
+        let open = observation.open_us.map(|left_us| FoundLease {
+            term: observation.last,
             until: now.plus(Duration::from_micros(u64::try_from(left_us).unwrap_or(0))),
         });
         Ok(LeaseKeeper {
             node,
-            claim: LeaseClaim::start(seen.last, open, now),
-            look: LeaseObservation::default(),
-            uses: seen.uses,
-            opened: seen.last,
+            claim: LeaseClaim::start(observation.last, open, now),
+            observation: LeaseObservation::default(),
+            uses: observation.uses,
+            opened: observation.last,
             missed: None,
             bell: None,
-            told: None,
+            reported: None,
             answers: mpsc::channel(64),
         })
     }
@@ -178,20 +178,20 @@ impl<'a> LeaseKeeper<'a> {
         let (me, now) = (self.node.id(), self.node.clocks.mono());
         let (participants, deeds) = self.node.schema.votes.with_voter(|voter| {
             let participants = around.participants(me, voter, now);
-            let deeds = self.claim.step(&self.look, &participants, now);
+            let deeds = self.claim.step(&self.observation, &participants, now);
             voter.note_last(self.claim.last());
             (participants, deeds)
         });
         let ended = deeds
             .iter()
-            .any(|deed| matches!(deed, LeaseAction::End { .. }));
-        for deed in deeds {
-            self.perform(deed, &participants).await?;
+            .any(|action| matches!(action, LeaseAction::End { .. }));
+        for action in deeds {
+            self.perform(action, &participants).await?;
         }
-        self.node.schema.votes.set_able(self.claim.settled());
-        self.tell().await?;
+        self.node.schema.votes.set_able(self.claim.is_settled());
+        self.publish_state().await?;
         let now = self.node.clocks.mono();
-        let wake = self.claim.wake(&self.look, &participants, now);
+        let wake = self.claim.next_wake(&self.observation, &participants, now);
         if ended {
             return Ok(());
         }
@@ -200,31 +200,31 @@ impl<'a> LeaseKeeper<'a> {
             self.bell = Some(self.node.postgres.ddl.schema_bell().await?);
             return Ok(());
         }
-        self.rest(wake.map(|wake| wake.since(now))).await;
+        self.await_event(wake.map(|wake| wake.since(now))).await;
         Ok(())
     }
 
     async fn observe(&mut self, around: &ClaimContext) -> anyhow::Result<()> {
         let holders: Vec<Ordinal> = around.reachable.values().copied().collect();
-        let seen = self
+        let observation = self
             .node
             .postgres
             .ddl
-            .look_at_schema_lease(&holders)
+            .observe_schema_lease(&holders)
             .await?;
-        if seen.waiting && seen.open_us.is_none() {
+        if observation.waiting && observation.open_us.is_none() {
             catch_up(self.node, &mut self.missed).await?;
         }
-        self.look = LeaseObservation {
-            waiting: seen.waiting,
-            used: seen.used || seen.uses != self.uses,
-            marks: seen.marks,
+        self.observation = LeaseObservation {
+            waiting: observation.waiting,
+            used: observation.used || observation.uses != self.uses,
+            marks: observation.marks,
         };
-        self.uses = seen.uses;
+        self.uses = observation.uses;
         Ok(())
     }
 
-    async fn rest(&mut self, time: Option<Duration>) {
+    async fn await_event(&mut self, time: Option<Duration>) {
         let timer = async {
             match time {
                 Some(time) => sleep(time).await,
@@ -234,7 +234,7 @@ impl<'a> LeaseKeeper<'a> {
         let bell = self.bell.as_ref();
         let rung = async {
             match bell {
-                Some(bell) => bell.rung().await,
+                Some(bell) => bell.await_demand().await,
                 None => std::future::pending().await,
             }
         };
@@ -246,7 +246,7 @@ impl<'a> LeaseKeeper<'a> {
                 self.node.cluster.changed.notify_one();
             }
             () = self.node.schema.votes.awaited.notified() => {}
-            () = self.node.schema.votes.freed.notified() => self.claim.freed(),
+            () = self.node.schema.votes.freed.notified() => self.claim.note_release(),
             heard = self.answers.1.recv() => {
                 let more = std::iter::from_fn(|| self.answers.1.try_recv().ok());
                 for (from, asked, answer) in heard.into_iter().chain(more) {
@@ -258,12 +258,12 @@ impl<'a> LeaseKeeper<'a> {
 
     async fn perform(
         &mut self,
-        deed: LeaseAction,
+        action: LeaseAction,
         participants: &LeaseVoters<'_>,
     ) -> anyhow::Result<()> {
         let (node, sql) = (self.node, &self.node.postgres);
-        match deed {
-            LeaseAction::Ask(ask) => self.ask(&ask),
+        match action {
+            LeaseAction::Request(request) => self.send_request(&request),
             LeaseAction::Open { term, until } => {
                 if std::mem::replace(&mut self.opened, term) != term {
                     sql.ddl.begin_schema_lease().await?;
@@ -278,9 +278,11 @@ impl<'a> LeaseKeeper<'a> {
                     sql.ddl.cut_schema_lease().await?;
                 }
                 if sql.ddl.end_schema_lease(node.id(), term).await? {
-                    let given_back = self.claim.ended(term, participants, node.clocks.mono());
-                    if let LeaseAction::Ask(ask) = given_back {
-                        self.ask(&ask);
+                    let given_back = self
+                        .claim
+                        .note_ended(term, participants, node.clocks.mono());
+                    if let LeaseAction::Request(request) = given_back {
+                        self.send_request(&request);
                     }
                 } else {
                     self.claim.still_used(node.clocks.mono());
@@ -295,14 +297,18 @@ impl<'a> LeaseKeeper<'a> {
         Ok(())
     }
 
-    /// Asks every member. The answers come to [`LeaseKeeper::rest`].
-    fn ask(&self, ask: &Ask) {
-        let asked = (ask.term, self.node.clocks.mono());
-        for member in ask.known.iter().copied() {
-            let (node, ask, heard) = (Arc::clone(self.node), ask.clone(), self.answers.0.clone());
+    /// Asks every member. The answers come to [`LeaseKeeper::await_event`].
+    fn send_request(&self, request: &SchemaRequest) {
+        let asked = (request.term, self.node.clocks.mono());
+        for member in request.known.iter().copied() {
+            let (node, request, heard) = (
+                Arc::clone(self.node),
+                request.clone(),
+                self.answers.0.clone(),
+            );
             tokio::spawn(async move {
-                if let Some(answer) = vote_of(&node, member, &ask).await
-                    && !matches!(ask.kind, RequestKind::Return { .. })
+                if let Some(answer) = vote_of(&node, member, &request).await
+                    && !matches!(request.kind, RequestKind::Return { .. })
                 {
                     // Nobody listens any more when the claim has started over.
                     let _ = heard.send((member, asked, answer)).await;
@@ -312,21 +318,24 @@ impl<'a> LeaseKeeper<'a> {
     }
 
     /// Tells those who wait why the lease does not come, and `status` who uses it.
-    async fn tell(&mut self) -> anyhow::Result<()> {
+    async fn publish_state(&mut self) -> anyhow::Result<()> {
         let (node, now) = (self.node, self.node.clocks.mono());
-        let obstacle = self.claim.obstacle().filter(|_| self.look.waiting);
+        let obstacle = self.claim.obstacle().filter(|_| self.observation.waiting);
         node.schema.votes.obstacle.send_replace(obstacle.cloned());
-        if self.told.is_some_and(|told| now.since(told) < TELL) {
+        if self
+            .reported
+            .is_some_and(|reported| now.since(reported) < REPORT_PERIOD)
+        {
             return Ok(());
         }
-        if self.claim.held().is_some() {
-            self.told = Some(now);
+        if self.claim.held_term().is_some() {
+            self.reported = Some(now);
             node.schema
                 .votes
                 .set_users(node.postgres.ddl.schema_lease_users().await?);
         }
         if let (Some(obstacle), Some(roster)) = (obstacle, node.cluster.roster()) {
-            self.told = Some(now);
+            self.reported = Some(now);
             let text = in_words(obstacle, &roster);
             node.postgres.ddl.note_schema_obstacle(&text).await?;
         }
@@ -334,9 +343,13 @@ impl<'a> LeaseKeeper<'a> {
     }
 }
 
-async fn vote_of(node: &Arc<SchemaContext>, member: NodeId, ask: &Ask) -> Option<Answer> {
+async fn vote_of(
+    node: &Arc<SchemaContext>,
+    member: NodeId,
+    request: &SchemaRequest,
+) -> Option<SchemaResponse> {
     if member == node.id() {
-        let answer = answer(node, member, ask).await;
+        let answer = answer_request(node, member, request).await;
         return answer
             .inspect_err(|error| warn!("this node can't vote on schema changes: {error}"))
             .ok();
@@ -345,14 +358,14 @@ async fn vote_of(node: &Arc<SchemaContext>, member: NodeId, ask: &Ask) -> Option
         let record = roster.record(member);
         record.map(|record| record.endpoints.grpc)
     });
-    let answer = node.peers.schema_lease(member, address??, ask).await;
+    let answer = node.peers.schema_lease(member, address??, request).await;
     answer
         .inspect_err(|error| debug!("no vote of {}: {error}", member.short()))
         .ok()
 }
 
 /// The other members, without those of which this node applies nothing until they have been resynchronised.
-fn followed(roster: &Roster, me: NodeId) -> BTreeMap<NodeId, Ordinal> {
+fn followed_members(roster: &Roster, me: NodeId) -> BTreeMap<NodeId, Ordinal> {
     let own = roster.records.get(&me);
     let follows = |record: &&NodeRecord| {
         record.node != me
@@ -373,15 +386,15 @@ async fn supply_end_mark(
     ordinal: Ordinal,
     joined: bool,
 ) -> anyhow::Result<()> {
-    let seen = node.postgres.ddl.look_at_schema_lease(&[ordinal]).await?;
-    let marked = seen.marks.get(&ordinal).copied();
+    let observation = node.postgres.ddl.observe_schema_lease(&[ordinal]).await?;
+    let marked = observation.marks.get(&ordinal).copied();
     let granted = node
         .schema
         .votes
         .with_voter(|voter| voter.granted().leases.get(&node.id()).copied());
     let unused = granted.filter(|term| term.holder() == ordinal && Some(*term) > marked);
     let resent = marked.filter(|_| joined).map(|term| term.next(ordinal));
-    if let Some(term) = unused.max(resent).filter(|term| *term > seen.last) {
+    if let Some(term) = unused.max(resent).filter(|term| *term > observation.last) {
         node.postgres.ddl.open_schema_lease(term, 0).await?;
         node.postgres.ddl.end_schema_lease(node.id(), term).await?;
     }

@@ -19,14 +19,14 @@ pub async fn run(node: Arc<SchemaContext>) {
     let mut stuck = node.conflicts.watch_stuck();
     let waits = |edges: &StuckEdges| edges.iter().any(|(_, edge)| edge.waits_for_lock());
     while stuck.wait_for(waits).await.is_ok() {
-        if let Err(error) = check(&node).await {
+        if let Err(error) = check_lock_holders(&node).await {
             warn!("it is unknown what delays a schema change of another node: {error:#}");
         }
         sleep(PERIOD).await;
     }
 }
 
-async fn check(node: &SchemaContext) -> Result<()> {
+async fn check_lock_holders(node: &SchemaContext) -> Result<()> {
     let holders = node.postgres.ddl.lock_holders().await?;
     let edges = node.conflicts.stuck().clone();
     for (subscription, edge) in edges.iter().filter(|(_, edge)| edge.waits_for_lock()) {

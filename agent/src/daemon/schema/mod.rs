@@ -15,7 +15,7 @@ mod structure;
 pub mod triggers;
 mod views;
 
-pub use report::{allow_without, findings};
+pub use report::{allow_without, schema_findings};
 
 use crate::daemon::state::context::SchemaContext;
 use std::sync::Arc;

@@ -94,7 +94,7 @@ pub(super) async fn run(node: &Arc<SchemaContext>) {
         let own = node.server.last_facts().map(|facts| facts.schema_changes);
         let outcome = match own == checked {
             true => Ok(true),
-            false => check(node, &mut difference).await,
+            false => check_reordered(node, &mut difference).await,
         };
         match outcome {
             Ok(true) => checked = own,
@@ -106,13 +106,16 @@ pub(super) async fn run(node: &Arc<SchemaContext>) {
 }
 
 /// Returns whether nothing is left to compare.
-async fn check(node: &Arc<SchemaContext>, difference: &mut SchemaDifference) -> Result<bool> {
+async fn check_reordered(
+    node: &Arc<SchemaContext>,
+    difference: &mut SchemaDifference,
+) -> Result<bool> {
     let Some((author, count)) = node.postgres.ddl.reordered().await? else {
         return Ok(true);
     };
     let found = node
         .cluster
-        .with_roster(|roster| reference(roster, node.id(), author));
+        .with_roster(|roster| reference_member(roster, node.id(), author));
     // Schema changes may still arrive.
     let Some((other, changes)) = found.flatten() else {
         *difference = SchemaDifference::default();
@@ -130,7 +133,7 @@ async fn check(node: &Arc<SchemaContext>, difference: &mut SchemaDifference) -> 
     if equal {
         node.postgres.ddl.clear_reordered(Some(count)).await?;
     }
-    let lasts = !equal && difference.lasts(changes, node.clocks.mono());
+    let lasts = !equal && difference.note_difference(changes, node.clocks.mono());
     let is_member = node.cluster.lifecycle().stage.took_writes();
     node.schema
         .set_differing_member((lasts && is_member).then_some(other));
@@ -139,7 +142,7 @@ async fn check(node: &Arc<SchemaContext>, difference: &mut SchemaDifference) -> 
 
 /// The member whose schema counts, with the changes that this node and it have run: the author of the later change,
 /// unless that was removed. `None` while changes may still arrive on either.
-fn reference(roster: &Roster, me: NodeId, author: NodeId) -> Option<(NodeId, (u64, u64))> {
+fn reference_member(roster: &Roster, me: NodeId, author: NodeId) -> Option<(NodeId, (u64, u64))> {
     let own = roster.records.get(&me)?;
     let any = || roster.records.values().find(|record| record.node != me);
     let other = roster.records.get(&author).or_else(any)?;
@@ -154,7 +157,7 @@ fn reference(roster: &Roster, me: NodeId, author: NodeId) -> Option<(NodeId, (u6
 }
 
 /// What the comparison has found, for the plan.
-pub fn failure(node: &SchemaContext) -> Option<(NodeId, ApplyFailure)> {
+pub fn divergence_failure(node: &SchemaContext) -> Option<(NodeId, ApplyFailure)> {
     let (other, reason) = match (replaced_by(node), *node.schema.differing_member()) {
         (Some(author), _) => (author, "a schema change can't run here"),
         (None, other) => (
@@ -173,7 +176,8 @@ pub fn failure(node: &SchemaContext) -> Option<(NodeId, ApplyFailure)> {
 
 /// The member whose data the operator wants this node to get, until it is emptied.
 fn replaced_by(node: &AgentState) -> Option<NodeId> {
-    super::failed_statement::source(node).filter(|_| node.cluster.lifecycle().stage.took_writes())
+    super::failed_statement::resync_source(node)
+        .filter(|_| node.cluster.lifecycle().stage.took_writes())
 }
 
 /// Has this node found that its own schema has diverged?
@@ -182,7 +186,7 @@ pub fn has_diverged(node: &SchemaContext) -> bool {
     let fails = stuck
         .iter()
         .any(|(_, edge)| edge.diverged() == Some(Diverged::Subscriber));
-    fails || failure(node).is_some()
+    fails || divergence_failure(node).is_some()
 }
 
 /// This node gets the schema of another one: what was found about its own doesn't count any more.

@@ -28,13 +28,13 @@ pub(super) async fn run(node: &SchemaContext) {
         runner.due().await;
         let is_idle = *node.server.watch_idle().borrow();
         let mut outcome = checks.run_if_due(node, is_idle).await;
-        let mut names = ending(node);
+        let mut names = nearly_exhausted(node);
         names.extend(std::mem::take(&mut checks.ending));
         for name in &names - &exhausted {
             match node
                 .postgres
                 .ddl
-                .take_next_range(&name, || ordinals(node))
+                .take_next_range(&name, || member_ordinals(node))
                 .await
             {
                 Ok(true) => {
@@ -84,7 +84,7 @@ impl Checks {
 }
 
 /// What `status` says of ranges that overlap.
-pub(super) fn finding(node: &SchemaContext) -> Option<Finding> {
+pub(super) fn overlap_finding(node: &SchemaContext) -> Option<Finding> {
     let names = node.schema.overlapping();
     (!names.is_empty()).then(|| Finding {
         severity: Health::Critical,
@@ -98,7 +98,7 @@ pub(super) fn finding(node: &SchemaContext) -> Option<Finding> {
 }
 
 /// The ordinals of the members.
-fn ordinals(node: &AgentState) -> Vec<i32> {
+fn member_ordinals(node: &AgentState) -> Vec<i32> {
     let records = node
         .cluster
         .roster()
@@ -110,7 +110,7 @@ fn ordinals(node: &AgentState) -> Vec<i32> {
 }
 
 /// Sequences of which few values are left.
-fn ending(node: &AgentState) -> BTreeSet<String> {
+fn nearly_exhausted(node: &AgentState) -> BTreeSet<String> {
     let facts = node.server.last_facts();
     let tables = facts.iter().flat_map(|facts| facts.tables.iter());
     let few = |one: &&SequenceFacts| one.left.is_some();

@@ -1,11 +1,11 @@
 //! What people are told of the schema lease, and what they may decide about it.
 
-use super::lease::replicates;
+use super::lease::replicates_schema;
 use crate::control::ActOutcome;
 use crate::daemon::cluster::membership;
 use crate::daemon::rows::set_aside;
 use crate::daemon::state::context::SchemaContext;
-use crate::daemon::state::schema_votes::{members, without};
+use crate::daemon::state::schema_votes::{voting_members, waived_members};
 use crate::events::EventKind;
 use anyhow::{Context, bail};
 use pgaa_core::ids::NodeId;
@@ -42,16 +42,16 @@ pub fn allow_without(node: &SchemaContext, wanted: &str) -> anyhow::Result<ActOu
          same there"
     );
     node.event(EventKind::SchemaWithout, text.clone());
-    let left = missing(node).map(|obstacle| in_words(&obstacle, &roster));
+    let left = missing_majority(node).map(|obstacle| in_words(&obstacle, &roster));
     let left = left.map_or_else(String::new, |left| format!("\nNot enough yet: {left}"));
     Ok(ActOutcome::done(format!("{text}.{left}")))
 }
 
 /// The members that don't answer, where those that do are no majority.
-fn missing(node: &SchemaContext) -> Option<LeaseObstacle> {
+fn missing_majority(node: &SchemaContext) -> Option<LeaseObstacle> {
     let reach = node.cluster.reach(node.clocks.mono());
-    let without = without(node);
-    let mut counted = members(node);
+    let without = waived_members(node);
+    let mut counted = voting_members(node);
     counted.insert(node.id());
     counted.retain(|member| !without.contains(member));
     let down = |member: &&NodeId| reach.get(member) == Some(&Reach::Down);
@@ -66,11 +66,11 @@ fn missing(node: &SchemaContext) -> Option<LeaseObstacle> {
 
 /// What `status` says of it.
 #[must_use]
-pub fn findings(node: &SchemaContext) -> Vec<Finding> {
+pub fn schema_findings(node: &SchemaContext) -> Vec<Finding> {
     let Some(roster) = node.cluster.roster() else {
         return Vec::new();
     };
-    if !replicates(node.cluster.lifecycle().stage) {
+    if !replicates_schema(node.cluster.lifecycle().stage) {
         return Vec::new();
     }
     let finding = |severity, code: FindingCode, text: String, command: &str| Finding {
@@ -100,10 +100,10 @@ pub fn findings(node: &SchemaContext) -> Vec<Finding> {
     });
     let mut findings: Vec<Finding> = failed.chain(progress).collect();
     findings.extend(set_aside::set_aside_findings(&node.for_rows));
-    findings.extend(super::views::findings(node));
-    findings.extend(super::structure::finding(node));
-    findings.extend(super::ranges::finding(node));
-    if let Some(obstacle) = missing(node) {
+    findings.extend(super::views::view_findings(node));
+    findings.extend(super::structure::difference_finding(node));
+    findings.extend(super::ranges::overlap_finding(node));
+    if let Some(obstacle) = missing_majority(node) {
         let text = format!("the schema can't change: {}", in_words(&obstacle, &roster));
         findings.push(finding(
             Health::Degraded,
@@ -124,7 +124,7 @@ pub fn findings(node: &SchemaContext) -> Vec<Finding> {
             "pgaa-agent schema log",
         ));
     }
-    if let Some((holder, time)) = node.schema.votes.held(node.clocks.mono())
+    if let Some((holder, time)) = node.schema.votes.current_grant(node.clocks.mono())
         && time >= LONG
     {
         let users = node.schema.votes.users();

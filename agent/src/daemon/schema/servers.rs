@@ -8,10 +8,10 @@ use std::time::Duration;
 const JOB: Job = Job::polling("publishing the installed versions", Duration::from_secs(5));
 
 pub(super) async fn run(node: &SchemaContext) {
-    JOB.repeat(node, || publish(node)).await;
+    JOB.repeat(node, || publish_server(node)).await;
 }
 
-async fn publish(node: &SchemaContext) -> anyhow::Result<()> {
+async fn publish_server(node: &SchemaContext) -> anyhow::Result<()> {
     let known = node
         .cluster
         .with_roster(|roster| (roster.name_of(node.id()), roster.members()));

@@ -41,7 +41,7 @@ pub(super) async fn run(node: &Arc<SchemaContext>) {
     let mut difference = SchemaDifference::default();
     loop {
         runner.due().await;
-        let current = settled(node);
+        let current = settled_members(node);
         let is_steady = std::mem::replace(&mut previous, current.clone()) == current;
         let Some(current) = current.filter(|now| is_steady && equal.as_ref() != Some(now)) else {
             difference = SchemaDifference::default();
@@ -54,7 +54,7 @@ pub(super) async fn run(node: &Arc<SchemaContext>) {
             continue;
         }
         let began = node.clocks.mono();
-        let compared = compare(node, &current).await;
+        let compared = compare_members(node, &current).await;
         let found = compared.as_ref().ok().cloned();
         runner.finish(compared.map(drop));
         match found {
@@ -64,8 +64,8 @@ pub(super) async fn run(node: &Arc<SchemaContext>) {
             }
             Some(found) => {
                 let changes = (current.changes, current.changes);
-                let lasts = difference.lasts(changes, node.clocks.mono());
-                if lasts && settled(node) == Some(current) {
+                let lasts = difference.note_difference(changes, node.clocks.mono());
+                if lasts && settled_members(node) == Some(current) {
                     node.schema.set_differences(found);
                     // A difference may stay for good, and a large schema takes long to read.
                     sleep(node.clocks.mono().since(began) * 3).await;
@@ -78,7 +78,7 @@ pub(super) async fn run(node: &Arc<SchemaContext>) {
 
 /// The ready members that answer. `None` while a change is in transit, or during an upgrade: other versions print definitions
 /// differently.
-fn settled(node: &SchemaContext) -> Option<Settled> {
+fn settled_members(node: &SchemaContext) -> Option<Settled> {
     let reach = node.cluster.reach(node.clocks.mono());
     let answers = |id: NodeId| id == node.id() || reach.get(&id) == Some(&Reach::Up);
     node.cluster.with_roster(|roster| {
@@ -99,11 +99,11 @@ fn settled(node: &SchemaContext) -> Option<Settled> {
 }
 
 /// Returns what differs, for people.
-async fn compare(node: &SchemaContext, settled: &Settled) -> Result<Option<String>> {
+async fn compare_members(node: &SchemaContext, settled: &Settled) -> Result<Option<String>> {
     let participants = Participants::gather(&node.for_rows).0;
     let mut report = structure::build_report(&participants, &[]).await;
     ensure!(report.left_out.is_empty(), "{}", report.left_out.join("; "));
-    report.different.retain(counts);
+    report.different.retain(is_significant);
     if report.different.is_empty() {
         return Ok(None);
     }
@@ -112,23 +112,23 @@ async fn compare(node: &SchemaContext, settled: &Settled) -> Result<Option<Strin
         let columns = node.postgres.ddl.has_columns_like(&server).await?;
         columns.context("indexes are being built")?;
     }
-    Ok(Some(describe(&report)))
+    Ok(Some(describe_differences(&report)))
 }
 
 /// `CREATE INDEX CONCURRENTLY` has an invalid index on its node alone while it runs, and after it has failed.
-fn counts(piece: &DifferentObject) -> bool {
-    let of_database = ["owner", "privileges"].contains(&piece.kind.as_str())
-        && piece.name.starts_with("database ");
-    let mut definitions = piece.definitions.iter();
-    let is_unfinished = piece.kind == "index" && definitions.any(|it| it.ends_with("(not valid)"));
-    !(OF_THE_SERVER.contains(&piece.kind.as_str()) || of_database || is_unfinished)
+fn is_significant(object: &DifferentObject) -> bool {
+    let of_database = ["owner", "privileges"].contains(&object.kind.as_str())
+        && object.name.starts_with("database ");
+    let mut definitions = object.definitions.iter();
+    let is_unfinished = object.kind == "index" && definitions.any(|it| it.ends_with("(not valid)"));
+    !(OF_THE_SERVER.contains(&object.kind.as_str()) || of_database || is_unfinished)
 }
 
 /// "index public.by_name (a, b / c)": the nodes are grouped by what they have.
-fn describe(report: &StructureReport) -> String {
-    let one = |piece: &DifferentObject| {
+fn describe_differences(report: &StructureReport) -> String {
+    let one = |object: &DifferentObject| {
         let mut groups: Vec<(Option<char>, Vec<&str>)> = Vec::new();
-        for (held, name) in piece.held.iter().zip(&report.nodes) {
+        for (held, name) in object.held.iter().zip(&report.nodes) {
             match groups.iter_mut().find(|(other, _)| other == held) {
                 Some((_, names)) => names.push(name),
                 None => groups.push((*held, vec![name])),
@@ -139,7 +139,7 @@ fn describe(report: &StructureReport) -> String {
             format!("{missing}{}", names.join(", "))
         };
         let groups: Vec<String> = groups.iter().map(group).collect();
-        format!("{} {} ({})", piece.kind, piece.name, groups.join(" / "))
+        format!("{} {} ({})", object.kind, object.name, groups.join(" / "))
     };
     let mut named: Vec<String> = report.different.iter().take(NAMED_MAX).map(one).collect();
     let more = report.different.len() - named.len() + report.more;
@@ -148,7 +148,7 @@ fn describe(report: &StructureReport) -> String {
 }
 
 /// What `status` says of it.
-pub(super) fn finding(node: &SchemaContext) -> Option<Finding> {
+pub(super) fn difference_finding(node: &SchemaContext) -> Option<Finding> {
     let differences = node.schema.differences()?;
     Some(Finding {
         severity: Health::Degraded,

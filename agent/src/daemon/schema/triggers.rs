@@ -52,7 +52,7 @@ pub(super) async fn run(node: &SchemaContext) {
     let (mut runner, mut clean) = (JOB.runner(node), None);
     loop {
         runner.due().await;
-        let audited = audit(node, clean).await;
+        let audited = audit_triggers(node, clean).await;
         clean = audited.as_ref().copied().unwrap_or_default();
         runner.finish(audited.map(drop).map_err(Into::into));
     }
@@ -62,7 +62,7 @@ pub(super) async fn run(node: &SchemaContext) {
 type CleanAudit = (i64, Mono);
 
 /// Reads all tables, unless nothing has changed since `clean`.
-async fn audit(
+async fn audit_triggers(
     node: &SchemaContext,
     clean: Option<CleanAudit>,
 ) -> Result<Option<CleanAudit>, SqlError> {

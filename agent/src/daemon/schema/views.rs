@@ -10,11 +10,11 @@ use std::time::Duration;
 const JOB: Job = Job::polling("refreshing materialized views", Duration::from_secs(1));
 
 pub(super) async fn run(node: &SchemaContext) {
-    JOB.repeat(node, || async { Ok(refresh(node).await?) })
+    JOB.repeat(node, || async { Ok(refresh_due(node).await?) })
         .await;
 }
 
-async fn refresh(node: &SchemaContext) -> Result<(), SqlError> {
+async fn refresh_due(node: &SchemaContext) -> Result<(), SqlError> {
     for due in node.postgres.ddl.due_refreshes().await? {
         let began = node.clocks.mono();
         if let Err(error) = node.postgres.ddl.refresh_view(&due).await {
@@ -40,7 +40,7 @@ fn in_words(view: &str, why: &str) -> String {
 }
 
 /// What `status` says of them.
-pub(super) fn findings(node: &SchemaContext) -> Vec<Finding> {
+pub(super) fn view_findings(node: &SchemaContext) -> Vec<Finding> {
     let finding = |(view, why): (&String, &String)| Finding {
         severity: Health::Degraded,
         code: FindingCode::RefreshFailed.into(),

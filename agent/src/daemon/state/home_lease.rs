@@ -16,7 +16,7 @@ pub struct HomeLeaseState {
     voter: Mutex<Voter>,
     vote: watch::Sender<Vote>,
     /// With the time at which its home last changed.
-    standing: watch::Sender<(HomeLeaseView, Mono)>,
+    view: watch::Sender<(HomeLeaseView, Mono)>,
     readiness: Mutex<Readiness>,
     /// Members whose last answer was that they have another `[writes]`. Their servers take writes without their agents.
     other_mode: Mutex<BTreeSet<NodeId>>,
@@ -34,7 +34,7 @@ impl HomeLeaseState {
             floor_path,
             voter: Mutex::new(Voter::restore(vote, floor, me, now)),
             vote: watch::Sender::new(vote),
-            standing: watch::Sender::new((HomeLeaseView::default(), now)),
+            view: watch::Sender::new((HomeLeaseView::default(), now)),
             readiness: Mutex::default(),
             other_mode: Mutex::default(),
             woken: Notify::new(),
@@ -69,22 +69,22 @@ impl HomeLeaseState {
         self.vote.subscribe()
     }
 
-    pub fn standing(&self) -> (HomeLeaseView, Mono) {
-        *self.standing.borrow()
+    pub fn view(&self) -> (HomeLeaseView, Mono) {
+        *self.view.borrow()
     }
 
     pub fn watch_view(&self) -> watch::Receiver<(HomeLeaseView, Mono)> {
-        self.standing.subscribe()
+        self.view.subscribe()
     }
 
     pub fn update_view(&self, now: Mono, change: impl FnOnce(&mut HomeLeaseView)) -> bool {
-        self.standing.send_if_modified(|(standing, since)| {
-            let before = *standing;
-            change(standing);
-            if standing.home != before.home {
+        self.view.send_if_modified(|(view, since)| {
+            let before = *view;
+            change(view);
+            if view.home != before.home {
                 *since = now;
             }
-            *standing != before
+            *view != before
         })
     }
 

@@ -11,7 +11,7 @@ use pgaa_core::ids::{ClusterId, NodeId};
 use pgaa_core::observed::Reach;
 use pgaa_core::schema::lease::claim::LeaseObstacle;
 use pgaa_core::schema::lease::voter::{Granted, Voter, VoterContext};
-use pgaa_core::schema::lease::{Answer, Ask, Denial, RequestKind, voters};
+use pgaa_core::schema::lease::{Denial, RequestKind, SchemaRequest, SchemaResponse, lease_voters};
 use pgaa_core::time::Mono;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -102,8 +102,8 @@ impl SchemaVotes {
 
     /// Who has the lease, as far as this member knows, and for how long.
     #[must_use]
-    pub fn held(&self, now: Mono) -> Option<(NodeId, Duration)> {
-        self.kept.lock().voter.held(now)
+    pub fn current_grant(&self, now: Mono) -> Option<(NodeId, Duration)> {
+        self.kept.lock().voter.current_grant(now)
     }
 
     /// Notes who uses the lease on this node.
@@ -128,16 +128,16 @@ impl SchemaVotes {
         &self,
         cluster: ClusterId,
         from: NodeId,
-        ask: &Ask,
+        request: &SchemaRequest,
         around: &VoterContext<'_>,
         now: Mono,
-    ) -> Result<Answer, Refusal> {
+    ) -> Result<SchemaResponse, Refusal> {
         let mut kept = self.kept.lock();
         let mut next = match kept.cluster == Some(cluster) {
             true => kept.voter.clone(),
             false => Voter::start(Granted::default(), now),
         };
-        let answer = next.answer(from, ask, around, now);
+        let answer = next.answer(from, request, around, now);
         if next.granted() != kept.voter.granted() {
             let stored = VoteFile {
                 cluster: Some(cluster),
@@ -157,7 +157,7 @@ impl SchemaVotes {
 /// The members that this node does without, because its operator says so. One that answers again is
 /// counted.
 #[must_use]
-pub fn without(node: &SchemaContext) -> BTreeSet<NodeId> {
+pub fn waived_members(node: &SchemaContext) -> BTreeSet<NodeId> {
     let now = node.clocks.mono();
     let mut without = node.schema.votes.allowed(now);
     if !without.is_empty() {
@@ -170,24 +170,28 @@ pub fn without(node: &SchemaContext) -> BTreeSet<NodeId> {
 /// The members whose majority gives the lease, as far as this node knows: also those that it has
 /// promised a joiner to count.
 #[must_use]
-pub fn members(node: &SchemaContext) -> BTreeSet<NodeId> {
+pub fn voting_members(node: &SchemaContext) -> BTreeSet<NodeId> {
     let (_, promised) = node.join_lease.holder_and_committed();
     let known = node.cluster.with_roster(|roster| {
         let all = roster.everyone();
         let promised = promised.into_iter().filter(|joiner| all.contains(joiner));
-        voters(roster).into_iter().chain(promised).collect()
+        lease_voters(roster).into_iter().chain(promised).collect()
     });
     known.unwrap_or_default()
 }
 
 /// Answers a member, or this node itself.
-pub async fn answer(node: &Arc<SchemaContext>, from: NodeId, ask: &Ask) -> Result<Answer, Refusal> {
+pub async fn answer_request(
+    node: &Arc<SchemaContext>,
+    from: NodeId,
+    request: &SchemaRequest,
+) -> Result<SchemaResponse, Refusal> {
     let cluster = node
         .cluster
         .with_roster(|roster| roster.decree.cluster)
         .ok_or_else(|| Refusal::new("not_a_member", "this node is in no cluster yet"))?;
     // No join begins while this is held.
-    let joins = match ask.kind {
+    let joins = match request.kind {
         RequestKind::Take | RequestKind::Keep => {
             node.join_lease.lock_unless_frozen().await.map(Some)
         }
@@ -195,13 +199,16 @@ pub async fn answer(node: &Arc<SchemaContext>, from: NodeId, ask: &Ask) -> Resul
     };
     let around = VoterContext {
         joiner: joins.as_ref().err().copied(),
-        members: &members(node),
+        members: &voting_members(node),
         able: node.schema.votes.able.load(Ordering::Relaxed),
     };
     let now = node.clocks.mono();
-    let answer = node.schema.votes.vote(cluster, from, ask, &around, now)?;
+    let answer = node
+        .schema
+        .votes
+        .vote(cluster, from, request, &around, now)?;
     if from != node.id() {
-        if ask.kind.ends_lease() {
+        if request.kind.ends_lease() {
             node.schema.votes.freed.notify_one();
         } else if answer.denial == Some(Denial::Held(node.id())) {
             node.schema.votes.awaited.notify_one();

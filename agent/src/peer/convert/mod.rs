@@ -26,7 +26,9 @@ pub(super) use compare::{
     table_compare_request_out,
 };
 pub(super) use config::{applied_config, applied_config_out, config_request, config_request_out};
-pub(super) use home::{home_answer, home_answer_out, home_ask, home_ask_out};
+pub(super) use home::{
+    decode_home_answer, decode_home_request, encode_home_answer, encode_home_request,
+};
 pub(super) use join::{
     decode_join_lease_request, decode_lease_answer, decode_step_answer, decode_step_request,
     encode_join_lease_request, encode_lease_answer, encode_step_answer, encode_step_request,
@@ -39,7 +41,9 @@ pub(super) use membership::{
 pub(super) use mesh::{catalog, catalog_out, claim, claim_out, versions, versions_out};
 pub(super) use pairing::{answer, answer_out, ask, ask_out};
 pub(super) use roster::{decode_roster, encode_roster};
-pub(super) use schema::{schema_answer, schema_answer_out, schema_ask, schema_ask_out};
+pub(super) use schema::{
+    decode_schema_answer, decode_schema_request, encode_schema_answer, encode_schema_request,
+};
 pub(super) use tokens::{tokens, tokens_out};
 
 use super::types::Refusal;

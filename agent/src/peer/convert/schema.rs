@@ -2,7 +2,7 @@
 
 use super::{Taken, bad, counted, node, node_out};
 use pgaa_core::ids::NodeId;
-use pgaa_core::schema::lease::{Answer, Ask, Denial, RequestKind, Term};
+use pgaa_core::schema::lease::{Denial, RequestKind, SchemaRequest, SchemaResponse, Term};
 use pgaa_proto::v1 as wire;
 use wire::schema_lease_reply::Denial as WireDenial;
 use wire::schema_lease_request::Kind;
@@ -10,7 +10,7 @@ use wire::schema_lease_request::Kind;
 /// Above every number that is ever reached: PostgreSQL must be able to store what follows it.
 const TERM_MAX: u64 = 1 << 62;
 
-fn term(field: &'static str, number: u64) -> Taken<Term> {
+fn decode_term(field: &'static str, number: u64) -> Taken<Term> {
     match number < TERM_MAX {
         true => Ok(Term(number)),
         false => bad(field, "is too large"),
@@ -18,7 +18,9 @@ fn term(field: &'static str, number: u64) -> Taken<Term> {
 }
 
 /// A question for a vote.
-pub(in crate::peer) fn schema_ask(request: wire::SchemaLeaseRequest) -> Taken<Ask> {
+pub(in crate::peer) fn decode_schema_request(
+    request: wire::SchemaLeaseRequest,
+) -> Taken<SchemaRequest> {
     let kind = match Kind::try_from(request.kind) {
         Ok(Kind::Take) => RequestKind::Take,
         Ok(Kind::Keep) => RequestKind::Keep,
@@ -27,10 +29,10 @@ pub(in crate::peer) fn schema_ask(request: wire::SchemaLeaseRequest) -> Taken<As
         Err(_) => return bad("schema_lease.kind", "is not a number this version knows"),
     };
     let known = counted("schema_lease.known", request.known)?.into_iter();
-    Ok(Ask {
+    Ok(SchemaRequest {
         kind,
-        term: term("schema_lease.term", request.term)?,
-        last: term("schema_lease.last", request.last)?,
+        term: decode_term("schema_lease.term", request.term)?,
+        last: decode_term("schema_lease.last", request.last)?,
         known: known
             .map(|bytes| node("schema_lease.known", &bytes))
             .collect::<Taken<_>>()?,
@@ -38,8 +40,8 @@ pub(in crate::peer) fn schema_ask(request: wire::SchemaLeaseRequest) -> Taken<As
 }
 
 /// A question for a vote, for the wire.
-pub(in crate::peer) fn schema_ask_out(ask: &Ask) -> wire::SchemaLeaseRequest {
-    let kind = match ask.kind {
+pub(in crate::peer) fn encode_schema_request(request: &SchemaRequest) -> wire::SchemaLeaseRequest {
+    let kind = match request.kind {
         RequestKind::Take => Kind::Take,
         RequestKind::Keep => Kind::Keep,
         RequestKind::Return { ended: false } => Kind::Return,
@@ -47,14 +49,16 @@ pub(in crate::peer) fn schema_ask_out(ask: &Ask) -> wire::SchemaLeaseRequest {
     };
     wire::SchemaLeaseRequest {
         kind: kind.into(),
-        term: ask.term.0,
-        last: ask.last.0,
-        known: ask.known.iter().copied().map(node_out).collect(),
+        term: request.term.0,
+        last: request.last.0,
+        known: request.known.iter().copied().map(node_out).collect(),
     }
 }
 
 /// A vote.
-pub(in crate::peer) fn schema_answer(reply: wire::SchemaLeaseReply) -> Taken<Answer> {
+pub(in crate::peer) fn decode_schema_answer(
+    reply: wire::SchemaLeaseReply,
+) -> Taken<SchemaResponse> {
     let named = || node("schema_lease.node", &reply.node);
     let denial = match WireDenial::try_from(reply.denial) {
         Ok(WireDenial::None) => None,
@@ -66,20 +70,20 @@ pub(in crate::peer) fn schema_answer(reply: wire::SchemaLeaseReply) -> Taken<Ans
         // A reason that this version doesn't know is a denial all the same.
         Ok(WireDenial::Unable) | Err(_) => Some(Denial::Unable),
     };
-    Ok(Answer {
+    Ok(SchemaResponse {
         denial,
-        newest: term("schema_lease.newest", reply.newest)?,
-        last: term("schema_lease.last", reply.last)?,
+        newest: decode_term("schema_lease.newest", reply.newest)?,
+        last: decode_term("schema_lease.last", reply.last)?,
         leases: counted("schema_lease.leases", reply.leases)?
             .into_iter()
-            .map(|number| term("schema_lease.leases", number))
+            .map(|number| decode_term("schema_lease.leases", number))
             .collect::<Taken<_>>()?,
         awaited: reply.awaited,
     })
 }
 
 /// A vote for the wire.
-pub(in crate::peer) fn schema_answer_out(answer: &Answer) -> wire::SchemaLeaseReply {
+pub(in crate::peer) fn encode_schema_answer(answer: &SchemaResponse) -> wire::SchemaLeaseReply {
     let (denial, named): (WireDenial, Option<NodeId>) = match answer.denial {
         None => (WireDenial::None, None),
         Some(Denial::Held(holder)) => (WireDenial::Held, Some(holder)),

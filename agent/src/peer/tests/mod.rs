@@ -387,9 +387,9 @@ impl MeshHost for Host {
     async fn home_lease(
         &self,
         _from: NodeId,
-        _ask: pgaa_core::home_lease::Ask,
+        _ask: pgaa_core::home_lease::HomeRequest,
         _mode: crate::config::WriteMode,
-    ) -> Result<pgaa_core::home_lease::Answer, Refusal> {
+    ) -> Result<pgaa_core::home_lease::HomeResponse, Refusal> {
         Err(Refusal::new("other_mode", "not in this test"))
     }
 
@@ -411,16 +411,16 @@ impl MeshHost for Host {
     async fn schema_lease(
         &self,
         from: NodeId,
-        ask: pgaa_core::schema::lease::Ask,
-    ) -> Result<pgaa_core::schema::lease::Answer, Refusal> {
-        use pgaa_core::schema::lease::{Answer, Denial, RequestKind};
+        ask: pgaa_core::schema::lease::SchemaRequest,
+    ) -> Result<pgaa_core::schema::lease::SchemaResponse, Refusal> {
+        use pgaa_core::schema::lease::{Denial, RequestKind, SchemaResponse};
         let denial = match ask.kind {
             RequestKind::Take => ask.known.first().copied().map(Denial::Held),
             RequestKind::Keep => Some(Denial::Waits(from)),
             RequestKind::Return { ended: true } => Some(Denial::Outdated),
             RequestKind::Return { ended: false } => None,
         };
-        Ok(Answer {
+        Ok(SchemaResponse {
             denial,
             newest: ask.term,
             last: ask.last,

@@ -32,28 +32,28 @@ pub struct LeaseListener(Session);
 
 impl LeaseListener {
     /// Returns when a transaction needs the lease, or the server has stopped.
-    pub async fn rung(&self) {
+    pub async fn await_demand(&self) {
         self.0.ended().await;
     }
 }
 
-fn number(term: Term) -> i64 {
+fn term_to_sql(term: Term) -> i64 {
     i64::try_from(term.0).unwrap_or(i64::MAX)
 }
 
-fn term(number: i64) -> Term {
+fn term_from_sql(number: i64) -> Term {
     Term(u64::try_from(number).unwrap_or(0))
 }
 
 impl Ddl {
-    /// Opens the session that [`LeaseListener::rung`] waits for. Transactions that needed the lease before are
+    /// Opens the session that [`LeaseListener::await_demand`] waits for. Transactions that needed the lease before are
     /// seen by [`Postgres::look_at_schema_lease`] after this.
     pub async fn schema_bell(&self) -> Result<LeaseListener, SqlError> {
         Ok(LeaseListener(self.pool.open(Purpose::Bell).await?))
     }
 
     /// Who uses the lease, or needs it, and which end marks of `holders` are here.
-    pub async fn look_at_schema_lease(
+    pub async fn observe_schema_lease(
         &self,
         holders: &[Ordinal],
     ) -> Result<LeaseObservation, SqlError> {
@@ -62,17 +62,17 @@ impl Ddl {
         let holders: Vec<i32> = holders.iter().map(|ordinal| i32::from(ordinal.0)).collect();
         let row = session.row(&sql, &[&holders]).await?;
         let marks: Vec<i64> = column(sql.name, &row, 3)?;
-        let marks = marks.into_iter().map(term);
-        let look = LeaseObservation {
+        let marks = marks.into_iter().map(term_from_sql);
+        let observation = LeaseObservation {
             waiting: column(sql.name, &row, 0)?,
             used: column(sql.name, &row, 1)?,
             uses: column(sql.name, &row, 2)?,
             marks: marks.map(|mark| (mark.holder(), mark)).collect(),
-            last: term(column(sql.name, &row, 4)?),
+            last: term_from_sql(column(sql.name, &row, 4)?),
             open_us: column(sql.name, &row, 5)?,
         };
         self.pool.give_back(session);
-        Ok(look)
+        Ok(observation)
     }
 
     /// Notes which changes of other nodes are here, before a new lease is opened.
@@ -87,7 +87,8 @@ impl Ddl {
     /// Lets transactions use a lease until a time, microseconds since 1970.
     pub async fn open_schema_lease(&self, lease: Term, until_us: i64) -> Result<(), SqlError> {
         let sql = sql!("schema_lease_open");
-        let values: crate::postgres::client::session::Params<'_> = &[&number(lease), &until_us];
+        let values: crate::postgres::client::session::Params<'_> =
+            &[&term_to_sql(lease), &until_us];
         self.pool.pooled(Purpose::Lease).rows(&sql, values).await?;
         Ok(())
     }
@@ -103,7 +104,7 @@ impl Ddl {
             Err(SqlError::TimedOut { .. }) => return Ok(false),
             Err(error) => return Err(error),
         }
-        let values: crate::postgres::client::session::Params<'_> = &[&number(lease), &node.0];
+        let values: crate::postgres::client::session::Params<'_> = &[&term_to_sql(lease), &node.0];
         session.rows(&sql!("schema_lease_end"), values).await?;
         session.commit().await?;
         self.pool.give_back(session);

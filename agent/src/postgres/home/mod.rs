@@ -17,13 +17,13 @@ use uuid::Uuid;
 /// No phase: `pgaa.enter_home_phase` only reads.
 const READ: i64 = 9;
 
-fn phase(number: i64) -> Phase {
+fn phase_from_sql(number: i64) -> Phase {
     let live = [Phase::Prepared, Phase::Open, Phase::Draining];
     let found = live.into_iter().find(|phase| *phase as i64 == number);
     found.unwrap_or(Phase::Closed)
 }
 
-fn millis(length: Duration) -> i64 {
+fn to_millis(length: Duration) -> i64 {
     i64::try_from(length.as_millis()).unwrap_or(i64::MAX)
 }
 
@@ -91,7 +91,7 @@ impl Home {
                 &[
                     &is_home.is_some(),
                     &(is_home == Some(true)),
-                    &millis(length),
+                    &to_millis(length),
                     &known,
                 ],
             )
@@ -106,7 +106,7 @@ impl Home {
     ) -> Result<ServerLease, SqlError> {
         let sql = sql!("enter_phase");
         let (term, number, length) = step.map_or((0, READ, 0), |(term, phase, length)| {
-            (term.cast_signed(), phase as i64, millis(length))
+            (term.cast_signed(), phase as i64, to_millis(length))
         });
         let row = self
             .pool
@@ -116,7 +116,7 @@ impl Home {
         match column::<Option<Vec<i64>>>(sql.name, &row, 0)?.as_deref() {
             Some(&[term, number, majority]) => Ok(ServerLease {
                 term: term.cast_unsigned(),
-                phase: phase(number),
+                phase: phase_from_sql(number),
                 has_majority: majority != 0,
             }),
             _ => Err(SqlError::Unexpected {
@@ -211,13 +211,13 @@ impl HomeConnection {
         let query = format!(
             "SELECT pgaa.renew_home({term}, '{}', {})",
             voter.0,
-            millis(length)
+            to_millis(length)
         );
         let found = self.value(&query).await?;
         let numbers = found.trim_matches(['{', '}']).split(',').map(str::parse);
         match numbers.collect::<Result<Vec<i64>, _>>().as_deref() {
             Ok(&[number, majority, granted]) => Ok(Renewal {
-                phase: phase(number),
+                phase: phase_from_sql(number),
                 has_majority: majority != 0,
                 granted: granted != 0,
             }),

@@ -19,7 +19,7 @@ pub struct CommitWaits {
     /// Up to where each connected subscriber has confirmed the WAL, by the name of its subscription.
     pub confirmed: BTreeMap<String, Lsn>,
     /// Commits that wait while replication or the agent waits for their locks.
-    pub in_the_way: Vec<WaitingCommit>,
+    pub resync_obstacle: Vec<WaitingCommit>,
 }
 
 /// A session whose commit waits for other nodes.
@@ -49,8 +49,8 @@ impl Replication {
         let waits = CommitWaits {
             wal: Lsn(column::<PgLsn>(sql.name, &row, 0)?.into()),
             standbys: column(sql.name, &row, 1)?,
-            confirmed: confirmed(&session).await?,
-            in_the_way: in_the_way(&session, senders_only).await?,
+            confirmed: confirmed_positions(&session).await?,
+            resync_obstacle: resync_obstacle(&session, senders_only).await?,
         };
         self.pool.give_back(session);
         Ok(waits)
@@ -72,7 +72,7 @@ impl Replication {
     }
 }
 
-async fn confirmed(session: &Session) -> Result<BTreeMap<String, Lsn>, SqlError> {
+async fn confirmed_positions(session: &Session) -> Result<BTreeMap<String, Lsn>, SqlError> {
     let sql = sql!("subscribers_confirmed");
     let rows = session.rows(&sql, &[]).await?;
     let one = |row| {
@@ -82,7 +82,10 @@ async fn confirmed(session: &Session) -> Result<BTreeMap<String, Lsn>, SqlError>
     rows.iter().map(one).collect()
 }
 
-async fn in_the_way(session: &Session, senders_only: bool) -> Result<Vec<WaitingCommit>, SqlError> {
+async fn resync_obstacle(
+    session: &Session,
+    senders_only: bool,
+) -> Result<Vec<WaitingCommit>, SqlError> {
     let sql = sql!("commits_in_the_way");
     let rows = session.rows(&sql, &[&senders_only]).await?;
     let one = |row| {

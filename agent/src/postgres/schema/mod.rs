@@ -29,7 +29,7 @@ pub fn newest_migration() -> u32 {
 
 /// Runs the missing migrations and installs the functions. Must run in a transaction: applications fire the event
 /// triggers at any time, and an interruption has to leave the previous version whole.
-pub(super) async fn upgrade(session: &Session) -> Result<(), SqlError> {
+pub(super) async fn upgrade_schema(session: &Session) -> Result<(), SqlError> {
     let found = supported_format(session, newest_migration()).await?;
     let (table, unfired) = (sql!("migration_table"), sql!(shared "event_triggers_off"));
     session.script(unfired.name, unfired.text).await?;

@@ -1,8 +1,8 @@
 //! When a node asks for the lease, keeps it and gives it back.
 //!
-//! The shell tells what it observes, carries out each [`LeaseAction`], and calls again at [`LeaseClaim::wake`].
+//! The shell tells what it observes, carries out each [`LeaseAction`], and calls again at [`LeaseClaim::next_wake`].
 
-use super::{Answer, Ask, Denial, HOLD, RequestKind, Term};
+use super::{Denial, HOLD, RequestKind, SchemaRequest, SchemaResponse, Term};
 use crate::ids::{NodeId, Ordinal};
 use crate::quorum::majority_of;
 use crate::time::Mono;
@@ -28,9 +28,9 @@ const RETRY_MAX: Duration = Duration::from_millis(320);
 
 /// Between two looks at the database: while the lease is used, while another node waits for it, and
 /// while an end mark is awaited.
-const LOOK: Duration = Duration::from_millis(500);
-const LOOK_AWAITED: Duration = Duration::from_millis(20);
-const LOOK_MARK: Duration = Duration::from_millis(5);
+const POLL_PERIOD: Duration = Duration::from_millis(500);
+const POLL_AWAITED: Duration = Duration::from_millis(20);
+const POLL_MARK: Duration = Duration::from_millis(5);
 
 /// A transaction that waits takes a lease within this time after it was opened, however busy the
 /// machine is. Only then it is given to another node.
@@ -65,12 +65,12 @@ pub struct LeaseVoters<'a> {
 }
 
 impl LeaseVoters<'_> {
-    fn counted(&self) -> impl Iterator<Item = &NodeId> {
+    fn counted_voters(&self) -> impl Iterator<Item = &NodeId> {
         self.members.difference(self.without)
     }
 
     fn majority(&self) -> usize {
-        majority_of(self.counted().count())
+        majority_of(self.counted_voters().count())
     }
 }
 
@@ -78,7 +78,7 @@ impl LeaseVoters<'_> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LeaseAction {
     /// Ask all members, this node among them.
-    Ask(Ask),
+    Request(SchemaRequest),
     /// Let transactions use the lease until then. Repeated for each renewal.
     Open {
         /// Which.
@@ -87,7 +87,7 @@ pub enum LeaseAction {
         until: Mono,
     },
     /// Wait a moment until no transaction uses the lease, close it, and write its end mark. Answered by
-    /// [`LeaseClaim::ended`] or [`LeaseClaim::still_used`].
+    /// [`LeaseClaim::note_ended`] or [`LeaseClaim::still_used`].
     End {
         /// Which.
         term: Term,
@@ -117,7 +117,7 @@ pub enum LeaseObstacle {
 }
 
 #[derive(Debug, Clone)]
-struct Held {
+struct HeldLease {
     term: Term,
     /// When each member was asked for the grant that it has given last.
     grants: BTreeMap<NodeId, Mono>,
@@ -133,26 +133,26 @@ struct Held {
     awaited: bool,
 }
 
-impl Held {
+impl HeldLease {
     /// Until when a majority keeps its grants, with the margin.
-    fn until(&self, circle: &LeaseVoters<'_>) -> Mono {
-        let mut asked: Vec<Mono> = circle
-            .counted()
+    fn granted_until(&self, voters: &LeaseVoters<'_>) -> Mono {
+        let mut asked: Vec<Mono> = voters
+            .counted_voters()
             .filter_map(|member| self.grants.get(member).copied())
             .collect();
         asked.sort_unstable_by(|a, b| b.cmp(a));
-        let weakest = asked.get(circle.majority() - 1);
+        let weakest = asked.get(voters.majority() - 1);
         weakest
-            .map_or(Mono(0), |asked| asked.plus(HOLD))
+            .map_or(Mono(0), |sent_at| sent_at.plus(HOLD))
             .max(self.least)
     }
 }
 
 #[derive(Debug, Clone)]
-struct Asking {
+struct PendingRequest {
     term: Term,
-    asked: Mono,
-    answers: BTreeMap<NodeId, Answer>,
+    sent_at: Mono,
+    answers: BTreeMap<NodeId, SchemaResponse>,
 }
 
 #[derive(Debug, Clone)]
@@ -161,8 +161,8 @@ enum Phase {
     Rest {
         retry: Mono,
     },
-    Asking(Asking),
-    Held(Held),
+    Requesting(PendingRequest),
+    Held(HeldLease),
     /// It has run out, and its end mark is not written yet.
     Lost(Term),
 }
@@ -195,7 +195,7 @@ impl LeaseClaim {
     pub fn start(last: Term, open: Option<FoundLease>, now: Mono) -> LeaseClaim {
         let phase = match open {
             None => Phase::Rest { retry: now },
-            Some(found) => Phase::Held(Held {
+            Some(found) => Phase::Held(HeldLease {
                 term: found.term,
                 grants: BTreeMap::new(),
                 least: found.until,
@@ -224,10 +224,10 @@ impl LeaseClaim {
 
     /// The lease that this node has.
     #[must_use]
-    pub fn held(&self) -> Option<Term> {
+    pub fn held_term(&self) -> Option<Term> {
         match &self.phase {
             Phase::Held(held) => Some(held.term),
-            Phase::Rest { .. } | Phase::Asking(_) | Phase::Lost(_) => None,
+            Phase::Rest { .. } | Phase::Requesting(_) | Phase::Lost(_) => None,
         }
     }
 
@@ -240,12 +240,12 @@ impl LeaseClaim {
     /// Has every lease of this node ended? One that has run out may have left changes that the others
     /// don't know.
     #[must_use]
-    pub fn settled(&self) -> bool {
+    pub fn is_settled(&self) -> bool {
         !matches!(self.phase, Phase::Lost(_))
     }
 
     /// Somebody has given the lease back: it is worth asking at once.
-    pub fn freed(&mut self) {
+    pub fn note_release(&mut self) {
         if let Phase::Rest { retry } = &mut self.phase {
             *retry = Mono(0);
             self.pause = RETRY;
@@ -255,20 +255,22 @@ impl LeaseClaim {
     /// Goes on, by what is observed now.
     pub fn step(
         &mut self,
-        look: &LeaseObservation,
-        circle: &LeaseVoters<'_>,
+        observation: &LeaseObservation,
+        voters: &LeaseVoters<'_>,
         now: Mono,
     ) -> Vec<LeaseAction> {
-        self.newest = self.newest.max(circle.newest);
+        self.newest = self.newest.max(voters.newest);
         match &mut self.phase {
-            Phase::Rest { retry } if look.waiting && *retry <= now => self.ask(circle, now),
+            Phase::Rest { retry } if observation.waiting && *retry <= now => {
+                self.request_lease(voters, now)
+            }
             Phase::Rest { .. } => Vec::new(),
-            Phase::Asking(asking) => {
-                let asking = asking.clone();
-                self.count(&asking, look, circle, now)
+            Phase::Requesting(pending) => {
+                let pending = pending.clone();
+                self.count_grants(&pending, observation, voters, now)
             }
             Phase::Held(held) => {
-                let (deeds, lost) = keep(held, self.last, look, circle, now);
+                let (deeds, lost) = renew_or_end(held, self.last, observation, voters, now);
                 if lost {
                     self.phase = Phase::Lost(held.term);
                 }
@@ -283,93 +285,98 @@ impl LeaseClaim {
 
     /// When to call [`LeaseClaim::step`] again if nothing happens before; `None`: not at all.
     #[must_use]
-    pub fn wake(
+    pub fn next_wake(
         &self,
-        look: &LeaseObservation,
-        circle: &LeaseVoters<'_>,
+        observation: &LeaseObservation,
+        voters: &LeaseVoters<'_>,
         now: Mono,
     ) -> Option<Mono> {
         match &self.phase {
-            Phase::Rest { .. } if !look.waiting => None,
+            Phase::Rest { .. } if !observation.waiting => None,
             Phase::Rest { retry } => Some(*retry),
-            Phase::Asking(asking) if granted(asking, circle) => Some(now.plus(LOOK_MARK)),
-            Phase::Asking(asking) => Some(asking.asked.plus(ROUND)),
-            Phase::Held(held) if held.awaited || circle.awaited => Some(now.plus(LOOK_AWAITED)),
+            Phase::Requesting(pending) if is_granted(pending, voters) => Some(now.plus(POLL_MARK)),
+            Phase::Requesting(pending) => Some(pending.sent_at.plus(ROUND)),
+            Phase::Held(held) if held.awaited || voters.awaited => Some(now.plus(POLL_AWAITED)),
             Phase::Held(held) => {
-                let lost = held.until(circle).max(held.patience);
-                Some(now.plus(LOOK).min(lost))
+                let lost = held.granted_until(voters).max(held.patience);
+                Some(now.plus(POLL_PERIOD).min(lost))
             }
-            Phase::Lost(_) => Some(now.plus(LOOK)),
+            Phase::Lost(_) => Some(now.plus(POLL_PERIOD)),
         }
     }
 
-    fn ask(&mut self, circle: &LeaseVoters<'_>, now: Mono) -> Vec<LeaseAction> {
-        let term = self.newest.next(circle.ordinal);
+    fn request_lease(&mut self, voters: &LeaseVoters<'_>, now: Mono) -> Vec<LeaseAction> {
+        let term = self.newest.next(voters.ordinal);
         self.newest = term;
-        self.phase = Phase::Asking(Asking {
+        self.phase = Phase::Requesting(PendingRequest {
             term,
-            asked: now,
+            sent_at: now,
             answers: BTreeMap::new(),
         });
-        vec![self.question(RequestKind::Take, term, circle)]
+        vec![self.question(RequestKind::Take, term, voters)]
     }
 
-    fn question(&self, kind: RequestKind, term: Term, circle: &LeaseVoters<'_>) -> LeaseAction {
-        question(kind, term, self.last, circle)
+    fn question(&self, kind: RequestKind, term: Term, voters: &LeaseVoters<'_>) -> LeaseAction {
+        request_action(kind, term, self.last, voters)
     }
 
     /// A member has answered the question for `term` that was asked at `asked`.
-    pub fn note_answered(&mut self, from: NodeId, (term, asked): (Term, Mono), answer: Answer) {
+    pub fn note_answered(
+        &mut self,
+        from: NodeId,
+        (term, sent_at): (Term, Mono),
+        answer: SchemaResponse,
+    ) {
         self.newest = self.newest.max(answer.newest);
         match &mut self.phase {
-            Phase::Asking(asking) if asking.term == term => {
-                asking.answers.insert(from, answer);
+            Phase::Requesting(pending) if pending.term == term => {
+                pending.answers.insert(from, answer);
             }
             Phase::Held(held) if held.term == term => {
                 held.awaited |= answer.awaited;
                 if answer.denial.is_none() {
-                    let granted = held.grants.entry(from).or_insert(asked);
-                    *granted = asked.max(*granted);
+                    let granted = held.grants.entry(from).or_insert(sent_at);
+                    *granted = sent_at.max(*granted);
                 }
             }
-            Phase::Rest { .. } | Phase::Asking(_) | Phase::Held(_) | Phase::Lost(_) => {}
+            Phase::Rest { .. } | Phase::Requesting(_) | Phase::Held(_) | Phase::Lost(_) => {}
         }
     }
 
     /// Is the lease this node's, given back, or to be asked for again?
-    fn count(
+    fn count_grants(
         &mut self,
-        asking: &Asking,
-        look: &LeaseObservation,
-        circle: &LeaseVoters<'_>,
+        pending: &PendingRequest,
+        observation: &LeaseObservation,
+        voters: &LeaseVoters<'_>,
         now: Mono,
     ) -> Vec<LeaseAction> {
-        let late = now.since(asking.asked);
-        if !look.waiting {
-            return self.give_up(asking, circle, Mono(0));
+        let late = now.since(pending.sent_at);
+        if !observation.waiting {
+            return self.give_up(pending, voters, Mono(0));
         }
-        if granted(asking, circle) {
+        if is_granted(pending, voters) {
             // This node has told the claimant of a newer lease which one was its last.
-            if circle.newest > asking.term {
-                return self.give_up(asking, circle, now);
+            if voters.newest > pending.term {
+                return self.give_up(pending, voters, now);
             }
-            let Some(author) = awaited_author(asking, look, circle) else {
-                return self.take(asking, look, now, circle);
+            let Some(author) = awaited_author(pending, observation, voters) else {
+                return self.take(pending, observation, now, voters);
             };
             if late < MARK_WAIT {
                 return Vec::new();
             }
             self.obstacle = Some(LeaseObstacle::Behind(author));
-            return self.give_up(asking, circle, now.plus(RETRY_MAX));
+            return self.give_up(pending, voters, now.plus(RETRY_MAX));
         }
         let open = |member: &&NodeId| {
-            let answer = asking.answers.get(member);
+            let answer = pending.answers.get(member);
             answer.is_none_or(|answer| answer.denial.is_none())
         };
         // A rival's attempts raise the term. After a round's wait for a dead member, the next one would be outdated again.
-        let outdated = |answer: &Answer| answer.denial == Some(Denial::Outdated);
-        let is_outdated = asking.answers.values().any(outdated);
-        let may_win = circle.counted().filter(open).count() >= circle.majority();
+        let outdated = |answer: &SchemaResponse| answer.denial == Some(Denial::Outdated);
+        let is_outdated = pending.answers.values().any(outdated);
+        let may_win = voters.counted_voters().filter(open).count() >= voters.majority();
         if late < ROUND && may_win && !is_outdated {
             return Vec::new();
         }
@@ -378,52 +385,52 @@ impl LeaseClaim {
             false => now.plus(self.pause),
         };
         self.pause = (self.pause * 2).min(RETRY_MAX);
-        self.obstacle = obstacle(asking, circle).or(self.obstacle.take());
-        self.give_up(asking, circle, retry)
+        self.obstacle = find_obstacle(pending, voters).or(self.obstacle.take());
+        self.give_up(pending, voters, retry)
     }
 
     fn take(
         &mut self,
-        asking: &Asking,
-        look: &LeaseObservation,
+        pending: &PendingRequest,
+        observation: &LeaseObservation,
         now: Mono,
-        circle: &LeaseVoters<'_>,
+        voters: &LeaseVoters<'_>,
     ) -> Vec<LeaseAction> {
-        let granting = asking.answers.iter().filter(|(_, a)| a.denial.is_none());
-        let held = Held {
-            term: asking.term,
+        let granting = pending.answers.iter().filter(|(_, a)| a.denial.is_none());
+        let held = HeldLease {
+            term: pending.term,
             grants: granting
-                .map(|(member, _)| (*member, asking.asked))
+                .map(|(member, _)| (*member, pending.sent_at))
                 .collect(),
             least: Mono(0),
             patience: Mono(0),
             published: Mono(0),
             opened: now,
-            renewed: Some(asking.asked),
+            renewed: Some(pending.sent_at),
             used: now,
             awaited: false,
         };
-        self.last = asking.term;
+        self.last = pending.term;
         self.pause = RETRY;
         self.obstacle = None;
         self.phase = Phase::Held(held);
-        self.step(look, circle, now)
+        self.step(observation, voters, now)
     }
 
     fn give_up(
         &mut self,
-        asking: &Asking,
-        circle: &LeaseVoters<'_>,
+        pending: &PendingRequest,
+        voters: &LeaseVoters<'_>,
         retry: Mono,
     ) -> Vec<LeaseAction> {
         self.phase = Phase::Rest { retry };
-        vec![self.question(RequestKind::Return { ended: false }, asking.term, circle)]
+        vec![self.question(RequestKind::Return { ended: false }, pending.term, voters)]
     }
 
     /// The end mark is written, and no transaction uses the lease any more.
-    pub fn ended(&mut self, term: Term, circle: &LeaseVoters<'_>, now: Mono) -> LeaseAction {
+    pub fn note_ended(&mut self, term: Term, voters: &LeaseVoters<'_>, now: Mono) -> LeaseAction {
         self.phase = Phase::Rest { retry: now };
-        self.question(RequestKind::Return { ended: true }, term, circle)
+        self.question(RequestKind::Return { ended: true }, term, voters)
     }
 
     /// Transactions still use the lease, so that it could not end.
@@ -437,59 +444,64 @@ impl LeaseClaim {
     }
 }
 
-fn question(kind: RequestKind, term: Term, last: Term, circle: &LeaseVoters<'_>) -> LeaseAction {
-    LeaseAction::Ask(Ask {
+fn request_action(
+    kind: RequestKind,
+    term: Term,
+    last: Term,
+    voters: &LeaseVoters<'_>,
+) -> LeaseAction {
+    LeaseAction::Request(SchemaRequest {
         kind,
         term,
         last,
-        known: circle.members.clone(),
+        known: voters.members.clone(),
     })
 }
 
 /// Has a majority granted it?
-fn granted(asking: &Asking, circle: &LeaseVoters<'_>) -> bool {
+fn is_granted(pending: &PendingRequest, voters: &LeaseVoters<'_>) -> bool {
     let yes = |member: &&NodeId| {
-        let answer = asking.answers.get(member);
+        let answer = pending.answers.get(member);
         answer.is_some_and(|answer| answer.denial.is_none())
     };
-    circle.counted().filter(yes).count() >= circle.majority()
+    voters.counted_voters().filter(yes).count() >= voters.majority()
 }
 
 /// A reachable member that may have made changes which have not arrived here.
 fn awaited_author(
-    asking: &Asking,
-    look: &LeaseObservation,
-    circle: &LeaseVoters<'_>,
+    pending: &PendingRequest,
+    observation: &LeaseObservation,
+    voters: &LeaseVoters<'_>,
 ) -> Option<NodeId> {
-    let grants = |answer: &&Answer| answer.denial.is_none();
+    let grants = |answer: &&SchemaResponse| answer.denial.is_none();
     let is_awaited = |member: &&NodeId| {
-        let Some(ordinal) = circle.reachable.get(member) else {
+        let Some(ordinal) = voters.reachable.get(member) else {
             return false;
         };
         let unmarked =
-            |term: &Term| term.holder() == *ordinal && Some(term) > look.marks.get(ordinal);
+            |term: &Term| term.holder() == *ordinal && Some(term) > observation.marks.get(ordinal);
         // Only the member itself knows whether it has held a lease that others have granted.
-        match asking.answers.get(member).filter(grants) {
+        match pending.answers.get(member).filter(grants) {
             Some(own) => unmarked(&own.last),
             None => {
-                let others = asking.answers.values().filter(grants);
+                let others = pending.answers.values().filter(grants);
                 others.flat_map(|answer| &answer.leases).any(unmarked)
             }
         }
     };
-    circle.counted().find(is_awaited).copied()
+    voters.counted_voters().find(is_awaited).copied()
 }
 
 /// Renews the lease, or ends it. The second value: it has run out.
-fn keep(
-    held: &mut Held,
+fn renew_or_end(
+    held: &mut HeldLease,
     last: Term,
-    look: &LeaseObservation,
-    circle: &LeaseVoters<'_>,
+    observation: &LeaseObservation,
+    voters: &LeaseVoters<'_>,
     now: Mono,
 ) -> (Vec<LeaseAction>, bool) {
     let term = held.term;
-    let until = held.until(circle);
+    let until = held.granted_until(voters);
     if until.max(held.patience) <= now {
         let lost = true;
         return (vec![LeaseAction::End { term, lost }], true);
@@ -497,18 +509,18 @@ fn keep(
     let mut deeds = Vec::new();
     if held.renewed.is_none_or(|at| now.since(at) >= RENEWAL) {
         held.renewed = Some(now);
-        deeds.push(question(RequestKind::Keep, term, last, circle));
+        deeds.push(request_action(RequestKind::Keep, term, last, voters));
     }
     if until > held.published.max(now) {
         held.published = until;
         held.least = until;
         deeds.push(LeaseAction::Open { term, until });
     }
-    if look.used {
+    if observation.used {
         held.used = now;
     }
-    let served = !look.waiting || now.since(held.opened) >= TURN;
-    let wanted = (held.awaited || circle.awaited) && served;
+    let served = !observation.waiting || now.since(held.opened) >= TURN;
+    let wanted = (held.awaited || voters.awaited) && served;
     if wanted || now.since(held.used) >= KEPT {
         let lost = false;
         deeds.push(LeaseAction::End { term, lost });
@@ -517,8 +529,8 @@ fn keep(
 }
 
 /// Why a question has brought no majority.
-fn obstacle(asking: &Asking, circle: &LeaseVoters<'_>) -> Option<LeaseObstacle> {
-    let denials = || asking.answers.values().filter_map(|answer| answer.denial);
+fn find_obstacle(pending: &PendingRequest, voters: &LeaseVoters<'_>) -> Option<LeaseObstacle> {
+    let denials = || pending.answers.values().filter_map(|answer| answer.denial);
     let joins = denials().find_map(|denial| match denial {
         Denial::Joins(joiner) => Some(LeaseObstacle::Joins(joiner)),
         Denial::Held(_)
@@ -532,14 +544,14 @@ fn obstacle(asking: &Asking, circle: &LeaseVoters<'_>) -> Option<LeaseObstacle> 
         Denial::Joins(_) | Denial::Unknown(_) | Denial::Outdated | Denial::Unable => None,
     });
     let absent = |member: &&NodeId| {
-        let answer = asking.answers.get(member);
+        let answer = pending.answers.get(member);
         answer.is_none_or(|answer| answer.denial == Some(Denial::Unable))
     };
-    let missing: BTreeSet<NodeId> = circle.counted().filter(absent).copied().collect();
+    let missing: BTreeSet<NodeId> = voters.counted_voters().filter(absent).copied().collect();
     let missing = (!missing.is_empty()).then(|| LeaseObstacle::Missing {
         missing,
-        needed: circle.majority(),
-        of: circle.counted().count(),
+        needed: voters.majority(),
+        of: voters.counted_voters().count(),
     });
     joins.or(held).or(missing)
 }

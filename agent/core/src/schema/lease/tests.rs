@@ -31,31 +31,31 @@ impl Mesh {
         &mut self,
         number: u16,
         claim: &mut LeaseClaim,
-        look: &LeaseObservation,
+        observation: &LeaseObservation,
         who: &[u128],
     ) -> Vec<LeaseAction> {
         let members: BTreeSet<NodeId> = (1..=3).map(id).collect();
         let me = id(u128::from(number));
         let none = BTreeSet::new();
-        let circle = LeaseVoters {
+        let voters = LeaseVoters {
             ordinal: Ordinal(number),
             members: &members,
             without: &none,
             reachable: &(1..=3).map(|n| (id(n.into()), Ordinal(n))).collect(),
             newest: self.voters[&me].granted().term,
-            awaited: self.voters[&me].awaited(me, self.now),
+            awaited: self.voters[&me].is_awaited(me, self.now),
         };
-        let deeds = claim.step(look, &circle, self.now);
+        let deeds = claim.step(observation, &voters, self.now);
         self.voters.get_mut(&me).unwrap().note_last(claim.last());
-        for deed in &deeds {
-            if let LeaseAction::Ask(ask) = deed {
-                self.ask(me, claim, ask, who);
+        for action in &deeds {
+            if let LeaseAction::Request(request) = action {
+                self.ask(me, claim, request, who);
             }
         }
         deeds
     }
 
-    fn ask(&mut self, me: NodeId, claim: &mut LeaseClaim, ask: &Ask, who: &[u128]) {
+    fn ask(&mut self, me: NodeId, claim: &mut LeaseClaim, request: &SchemaRequest, who: &[u128]) {
         let members: BTreeSet<NodeId> = (1..=3).map(id).collect();
         let around = VoterContext {
             joiner: self.joiner,
@@ -64,10 +64,10 @@ impl Mesh {
         };
         for member in who.iter().map(|number| id(*number)) {
             let voter = self.voters.get_mut(&member).unwrap();
-            let answer = voter.answer(me, ask, &around, self.now);
+            let answer = voter.answer(me, request, &around, self.now);
             // The agent doesn't pass on the answers to a return either.
-            if !matches!(ask.kind, RequestKind::Return { .. }) {
-                claim.note_answered(member, (ask.term, self.now), answer);
+            if !matches!(request.kind, RequestKind::Return { .. }) {
+                claim.note_answered(member, (request.term, self.now), answer);
             }
         }
     }
@@ -82,7 +82,7 @@ const WAITING: LeaseObservation = LeaseObservation {
 fn opened(deeds: &[LeaseAction]) -> bool {
     deeds
         .iter()
-        .any(|deed| matches!(deed, LeaseAction::Open { .. }))
+        .any(|action| matches!(action, LeaseAction::Open { .. }))
 }
 
 #[test]
@@ -129,7 +129,7 @@ fn a_change_waits_for_a_joiner_and_a_joiner_for_a_change() {
     assert!(opened(&mesh.step(1, &mut claim, &WAITING, &[1, 2, 3])));
     let voter = mesh.voters.get_mut(&id(2)).unwrap();
     assert_eq!(voter.admit_joiner(id(9), mesh.now), Err(id(1)));
-    assert!(voter.awaited(id(1), mesh.now));
+    assert!(voter.is_awaited(id(1), mesh.now));
 }
 
 #[test]
@@ -161,10 +161,10 @@ fn a_lease_that_ran_out_is_awaited_unless_its_node_never_held_it() {
         let mut next = LeaseClaim::start(Term(0), None, mesh.now);
         mesh.step(3, &mut next, &WAITING, who);
         mesh.step(3, &mut next, &WAITING, who);
-        assert_eq!(next.held().is_none(), waits, "{held} {who:?}");
+        assert_eq!(next.held_term().is_none(), waits, "{held} {who:?}");
         let marks = BTreeMap::from([(Ordinal(1), Term(100_001))]);
         mesh.step(3, &mut next, &LeaseObservation { marks, ..WAITING }, who);
-        assert!(next.held().is_some());
+        assert!(next.held_term().is_some());
     }
 }
 
@@ -179,14 +179,14 @@ fn of_two_rivals_the_first_in_turn_wins_while_the_third_member_is_dead() {
     mesh.voters.insert(id(1), Voter::start(granted, mesh.now));
     let mut former = LeaseClaim::start(last, None, mesh.now);
     let mut next = LeaseClaim::start(Term(0), None, mesh.now);
-    let look = LeaseObservation {
+    let observation = LeaseObservation {
         marks: BTreeMap::from([(Ordinal(1), last)]),
         ..WAITING
     };
-    while next.held().is_none() {
+    while next.held_term().is_none() {
         assert!(mesh.now < Mono(5_000), "{:?}", next.obstacle());
-        mesh.step(2, &mut next, &look, &[1, 2]);
-        assert!(!opened(&mesh.step(1, &mut former, &look, &[1, 2])));
+        mesh.step(2, &mut next, &observation, &[1, 2]);
+        assert!(!opened(&mesh.step(1, &mut former, &observation, &[1, 2])));
         mesh.now = Mono(mesh.now.0 + 10);
     }
 }

@@ -3,7 +3,7 @@
 //! The shell stores [`Granted`] before it answers. After a restart a grant counts for its full duration
 //! again, so that renewals need not be stored.
 
-use super::{Answer, Ask, Denial, GRANT, RequestKind, Term};
+use super::{Denial, GRANT, RequestKind, SchemaRequest, SchemaResponse, Term};
 use crate::ids::NodeId;
 use crate::time::Mono;
 use serde::{Deserialize, Serialize};
@@ -91,23 +91,23 @@ impl Voter {
 
     /// Who has it, and for how long.
     #[must_use]
-    pub fn held(&self, now: Mono) -> Option<(NodeId, Duration)> {
+    pub fn current_grant(&self, now: Mono) -> Option<(NodeId, Duration)> {
         self.holder(now)
             .map(|holder| (holder, now.since(self.since)))
     }
 
     /// Does anybody but `holder` wait for the lease, or for its end?
     #[must_use]
-    pub fn awaited(&self, holder: NodeId, now: Mono) -> bool {
+    pub fn is_awaited(&self, holder: NodeId, now: Mono) -> bool {
         let mut waiting = self.waiting.iter();
-        let others = |(node, (_, asked)): (&NodeId, &(Term, Mono))| {
-            *node != holder && now.since(*asked) < WAITS
+        let others = |(node, (_, sent_at)): (&NodeId, &(Term, Mono))| {
+            *node != holder && now.since(*sent_at) < WAITS
         };
         waiting.any(others) || self.waiting_joiner(now).is_some()
     }
 
     fn waiting_joiner(&self, now: Mono) -> Option<NodeId> {
-        let fresh = |(_, asked): &(NodeId, Mono)| now.since(*asked) < JOINER_WAITS;
+        let fresh = |(_, sent_at): &(NodeId, Mono)| now.since(*sent_at) < JOINER_WAITS;
         self.joiner.filter(fresh).map(|(joiner, _)| joiner)
     }
 
@@ -129,32 +129,32 @@ impl Voter {
     pub fn answer(
         &mut self,
         from: NodeId,
-        ask: &Ask,
+        request: &SchemaRequest,
         around: &VoterContext<'_>,
         now: Mono,
-    ) -> Answer {
-        let denial = match ask.kind {
+    ) -> SchemaResponse {
+        let denial = match request.kind {
             RequestKind::Return { ended } => {
-                self.take_back(from, ask, ended, now);
+                self.take_back(from, request, ended, now);
                 None
             }
             RequestKind::Take => {
-                self.waiting.insert(from, (ask.last, now));
+                self.waiting.insert(from, (request.last, now));
                 self.waiting
-                    .retain(|_, (_, asked)| now.since(*asked) < WAITS);
-                self.decide(from, ask, around, now).err()
+                    .retain(|_, (_, sent_at)| now.since(*sent_at) < WAITS);
+                self.decide(from, request, around, now).err()
             }
             RequestKind::Keep => {
                 self.waiting.remove(&from);
-                self.decide(from, ask, around, now).err()
+                self.decide(from, request, around, now).err()
             }
         };
-        Answer {
+        SchemaResponse {
             denial,
             newest: self.newest_for(from),
             last: self.last,
             leases: self.granted.leases.values().copied().collect(),
-            awaited: self.awaited(from, now),
+            awaited: self.is_awaited(from, now),
         }
     }
 
@@ -167,38 +167,38 @@ impl Voter {
     fn decide(
         &mut self,
         from: NodeId,
-        ask: &Ask,
+        request: &SchemaRequest,
         around: &VoterContext<'_>,
         now: Mono,
     ) -> Result<(), Denial> {
-        let own = self.granted.term == ask.term && self.granted.holder == Some(from);
+        let own = self.granted.term == request.term && self.granted.holder == Some(from);
         if !around.able {
             return Err(Denial::Unable);
         }
         if let Some(joiner) = around.joiner {
             return Err(Denial::Joins(joiner));
         }
-        if let Some(unknown) = around.members.difference(&ask.known).next() {
+        if let Some(unknown) = around.members.difference(&request.known).next() {
             return Err(Denial::Unknown(*unknown));
         }
         if let Some(holder) = self.holder(now).filter(|holder| *holder != from) {
             return Err(Denial::Held(holder));
         }
-        if ask.kind == RequestKind::Take {
-            self.in_turn(from, ask.last, now)?;
+        if request.kind == RequestKind::Take {
+            self.in_turn(from, request.last, now)?;
         }
-        if !own && ask.term <= self.newest_for(from) {
+        if !own && request.term <= self.newest_for(from) {
             return Err(Denial::Outdated);
         }
         if !own {
             self.since = now;
         }
-        self.granted.term = ask.term;
+        self.granted.term = request.term;
         self.granted.holder = Some(from);
         self.granted
             .leases
-            .retain(|node, _| ask.known.contains(node));
-        self.granted.leases.insert(from, ask.term);
+            .retain(|node, _| request.known.contains(node));
+        self.granted.leases.insert(from, request.term);
         self.until = now.plus(GRANT);
         Ok(())
     }
@@ -216,13 +216,13 @@ impl Voter {
         }
     }
 
-    fn take_back(&mut self, from: NodeId, ask: &Ask, ended: bool, now: Mono) {
-        let term = ask.term;
+    fn take_back(&mut self, from: NodeId, request: &SchemaRequest, ended: bool, now: Mono) {
+        let term = request.term;
         // A lease that was never held gets no end mark.
         if let Some(lease) = self.granted.leases.get_mut(&from)
             && *lease <= term
         {
-            *lease = ask.last;
+            *lease = request.last;
         }
         if ended {
             self.waiting.remove(&from);

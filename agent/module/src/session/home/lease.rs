@@ -85,7 +85,7 @@ impl Lease {
             for grant in &mut self.grants {
                 (grant.from, grant.until) = (0, 0);
             }
-            self.count();
+            self.count_grants();
         }
         if begins || continues {
             (self.term, self.phase, self.deadline) = (term, phase, deadline);
@@ -102,7 +102,7 @@ impl Lease {
                 grant.counts = true;
             }
         }
-        self.count();
+        self.count_grants();
     }
 
     /// Replaces a voter's grant, unless it has made a later one. A node that is joining grants before it counts.
@@ -110,7 +110,7 @@ impl Lease {
         if let Some(grant) = self.slot(voter).filter(|grant| from >= grant.from) {
             (grant.from, grant.until) = (from, from.saturating_add(length));
         }
-        self.count();
+        self.count_grants();
     }
 
     fn slot(&mut self, voter: u128) -> Option<&mut Grant> {
@@ -127,7 +127,7 @@ impl Lease {
     }
 
     /// This server is one vote itself.
-    fn count(&mut self) {
+    fn count_grants(&mut self) {
         let counted = self.grants.iter().filter(|grant| grant.counts);
         let mut ends: Vec<u64> = counted.map(|grant| grant.until).collect();
         ends.sort_unstable();

@@ -9,8 +9,8 @@ use crate::peer::PeerError;
 use crate::postgres::{Flush, HomeConnection};
 use log::debug;
 use pgaa_core::home_lease::{
-    Ask, HomeLeaseView, Host, LeasePace, Phase, Positions, Readiness, Renewal, Reply, ServerLease,
-    Voter,
+    HomeLeaseHost, HomeLeaseView, HomeRequest, LeasePace, Phase, Positions, Readiness, Renewal,
+    Reply, ServerLease, Voter,
 };
 use pgaa_core::ids::{Lsn, NodeId, pglogical_node_name};
 use pgaa_core::lifecycle::Stage;
@@ -52,7 +52,7 @@ pub fn has_witness(node: &AgentState) -> bool {
     node.cluster.with_roster(has) == Some(true)
 }
 
-fn logged<T>(what: &str, result: Result<T, impl Display>) -> Option<T> {
+fn ok_or_log<T>(what: &str, result: Result<T, impl Display>) -> Option<T> {
     result
         .inspect_err(|error| debug!("home: {what} failed: {error:#}"))
         .ok()
@@ -116,7 +116,7 @@ impl<'a> LeaseHost<'a> {
     }
 }
 
-impl Host for LeaseHost<'_> {
+impl HomeLeaseHost for LeaseHost<'_> {
     fn me(&self) -> NodeId {
         self.node.id()
     }
@@ -163,7 +163,7 @@ impl Host for LeaseHost<'_> {
     }
 
     fn is_reachable(&self, member: NodeId) -> bool {
-        let age_max = pings::pace(self.node).answer_age_max;
+        let age_max = pings::home_pace(self.node).answer_age_max;
         self.node
             .failover
             .answers
@@ -203,19 +203,24 @@ impl Host for LeaseHost<'_> {
         self.node.home_lease.wake();
     }
 
-    async fn request(&self, member: NodeId, ask: Ask) -> Reply {
+    async fn request(&self, member: NodeId, request: HomeRequest) -> Reply {
         let known = |roster: &Roster| Some(roster.record(member)?.endpoints.grpc);
         let Some(address) = self.node.cluster.with_roster(known).flatten() else {
             return Reply::Silent;
         };
         let mode = self.node.settings.writes.mode;
-        let reply = match self.node.peers.home_lease(member, address, ask, mode).await {
+        let reply = match self
+            .node
+            .peers
+            .home_lease(member, address, request, mode)
+            .await
+        {
             Err(PeerError::Refused { refusal, .. }) if refusal.code == OTHER_MODE => {
                 Reply::OtherMode
             }
             Err(PeerError::Unsupported(_)) => Reply::OtherMode,
             Err(_) if self.node.home_lease.has_other_mode(member) => Reply::OtherMode,
-            answer => logged("a request", answer).map_or(Reply::Silent, Reply::Answered),
+            answer => ok_or_log("a request", answer).map_or(Reply::Silent, Reply::Answered),
         };
         self.node
             .home_lease
@@ -225,7 +230,7 @@ impl Host for LeaseHost<'_> {
 
     async fn renew(&self, home: NodeId, term: u64, length: Duration) -> Option<Renewal> {
         let renewed = timeout(self.pace().length, self.renew_once(home, term, length)).await;
-        logged("a renewal", logged("a renewal", renewed)?)
+        ok_or_log("a renewal", ok_or_log("a renewal", renewed)?)
     }
 
     async fn describe(&self, home: Option<NodeId>) -> Option<ServerLease> {
@@ -239,7 +244,7 @@ impl Host for LeaseHost<'_> {
         let name =
             home.and_then(|home| self.node.cluster.with_roster(|roster| roster.name_of(home)));
         let name = name.unwrap_or_default();
-        logged(
+        ok_or_log(
             "naming the voters",
             self.node.postgres.home.describe_home(&others, &name).await,
         )?;
@@ -250,7 +255,7 @@ impl Host for LeaseHost<'_> {
         if self.node.settings.policy.is_witness {
             return Some(NO_LEASE);
         }
-        logged(
+        ok_or_log(
             "reading the lease",
             self.node.postgres.home.home_lease(None).await,
         )
@@ -266,7 +271,7 @@ impl Host for LeaseHost<'_> {
             return Some(NO_LEASE);
         }
         let step = (term, phase, length.unwrap_or(Duration::MAX));
-        logged(
+        ok_or_log(
             "a step of the lease",
             self.node.postgres.home.home_lease(Some(step)).await,
         )
@@ -293,7 +298,7 @@ impl Host for LeaseHost<'_> {
         if self.node.settings.policy.is_witness {
             return Some(Positions::new());
         }
-        let applied = logged(
+        let applied = ok_or_log(
             "reading positions",
             self.node.postgres.home.applied_positions().await,
         )?;
@@ -312,7 +317,7 @@ impl Host for LeaseHost<'_> {
             .postgres
             .replication
             .spooled_positions(policy.durability.copies > 1);
-        self.by_member(&logged("reading the spools", spooled.await)?, None)
+        self.by_member(&ok_or_log("reading the spools", spooled.await)?, None)
     }
 
     async fn fence(&self) -> Option<(Lsn, String)> {
@@ -320,7 +325,7 @@ impl Host for LeaseHost<'_> {
             return Some((Lsn::default(), "{}".to_owned()));
         }
         let for_all_roles = self.node.settings.writes.mode == WriteMode::Home;
-        logged(
+        ok_or_log(
             "the fence",
             self.node.postgres.home.enforces_home(for_all_roles).await,
         )?
@@ -335,9 +340,9 @@ impl Host for LeaseHost<'_> {
         if is_disk_full(self.node) {
             // Its streams may have stopped too. As after a crash, the next home has what any other member has.
             let sequences = self.node.postgres.home.sequence_values().await;
-            return Some((Lsn::default(), logged("reading sequences", sequences)?));
+            return Some((Lsn::default(), ok_or_log("reading sequences", sequences)?));
         }
-        let position = logged(
+        let position = ok_or_log(
             "the fence",
             self.node.postgres.copier.insert_position().await,
         )?;
@@ -345,16 +350,16 @@ impl Host for LeaseHost<'_> {
             self.node.beat(Flush::Now),
             self.node.postgres.home.sequence_values()
         );
-        logged("the fence", beat)?;
-        Some((position, logged("reading sequences", sequences)?))
+        ok_or_log("the fence", beat)?;
+        Some((position, ok_or_log("reading sequences", sequences)?))
     }
 
     async fn begin_term(&self, values: Vec<String>, gap: bool) -> Option<()> {
-        logged(
+        ok_or_log(
             "beginning the term",
             self.node.postgres.home.begin_term().await,
         )?;
-        logged(
+        ok_or_log(
             "advancing sequences",
             self.node.postgres.home.follow_sequences(&values, gap).await,
         )

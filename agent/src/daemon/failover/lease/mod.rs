@@ -4,7 +4,7 @@ mod host;
 mod report;
 
 pub(super) use host::{LeaseHost, has_witness};
-pub use report::findings;
+pub use report::lease_findings;
 
 use crate::config::WriteMode;
 use crate::control::ActOutcome;
@@ -18,7 +18,7 @@ use crate::postgres::HomeConnection;
 use anyhow::{Context, bail, ensure};
 use host::OTHER_MODE;
 use log::{debug, warn};
-use pgaa_core::home_lease::{self, Answer, Ask, Host};
+use pgaa_core::home_lease::{self, HomeLeaseHost, HomeRequest, HomeResponse};
 use pgaa_core::ids::NodeId;
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -41,7 +41,11 @@ pub async fn run(node: Arc<FailoverContext>) {
         return std::future::pending().await;
     }
     let host = LeaseHost::new(&node);
-    tokio::join!(home_lease::keep(&host), back(&node), note_changes(&node));
+    tokio::join!(
+        home_lease::maintain_lease(&host),
+        support_home(&node),
+        note_changes(&node)
+    );
 }
 
 /// `[writes]` may have changed since the last start, also to no lease at all.
@@ -61,7 +65,7 @@ async fn configure_server(node: &FailoverContext) -> anyhow::Result<()> {
 }
 
 /// Backs the home of the current vote, and follows its sequences.
-async fn back(node: &FailoverContext) {
+async fn support_home(node: &FailoverContext) {
     let mut votes = node.home_lease.watch_vote();
     loop {
         let (vote, host) = (*votes.borrow_and_update(), LeaseHost::new(node));
@@ -77,7 +81,7 @@ async fn back(node: &FailoverContext) {
         tokio::select! {
             biased;
             _ = votes.changed() => {}
-            () = home_lease::back(&host, vote) => {}
+            () = home_lease::renew_grant(&host, vote) => {}
             () = follow(followed.unwrap_or(node.id())), if followed.is_some() => {}
         }
     }
@@ -102,11 +106,11 @@ async fn follow_sequences(node: &FailoverContext, home: NodeId) -> anyhow::Resul
 
 /// Records that this node has become the home, and ends the sessions that must follow another one.
 async fn note_changes(node: &FailoverContext) {
-    let mut standing = node.home_lease.watch_view();
+    let mut view = node.home_lease.watch_view();
     let me = Some(node.id());
     let mut known = node.home_lease.watch_vote().borrow().home;
-    while standing.changed().await.is_ok() {
-        let home = standing.borrow_and_update().0.home;
+    while view.changed().await.is_ok() {
+        let home = view.borrow_and_update().0.home;
         if home.is_none() || home == known {
             continue;
         }
@@ -129,12 +133,12 @@ async fn note_changes(node: &FailoverContext) {
 }
 
 /// Answers a member whose `writes.mode` is `mode`.
-pub async fn answer(
+pub async fn answer_request(
     node: &FailoverContext,
     from: NodeId,
-    ask: Ask,
+    request: HomeRequest,
     mode: WriteMode,
-) -> Result<Answer, Refusal> {
+) -> Result<HomeResponse, Refusal> {
     let writes = &node.settings.writes;
     // A server that is down takes no writes.
     let is_unfenced = async || {
@@ -147,20 +151,23 @@ pub async fn answer(
                 Ok(false)
             )
     };
-    if !writes.has_lease() || writes.mode != mode || ask == Ask::Poll && is_unfenced().await {
+    if !writes.has_lease()
+        || writes.mode != mode
+        || request == HomeRequest::Poll && is_unfenced().await
+    {
         return Err(Refusal::new(
             OTHER_MODE,
             "this node has another [writes] setting",
         ));
     }
-    Ok(home_lease::answer(&LeaseHost::new(node), from, ask).await)
+    Ok(home_lease::answer_request(&LeaseHost::new(node), from, request).await)
 }
 
 /// The agent stops: lets the home go on until it is back. [`run`] must have ended.
 pub async fn cover_restart(node: &FailoverContext) {
     let host = LeaseHost::new(node);
     if node.settings.writes.has_lease() {
-        let _ = timeout(host.pace().length, home_lease::extend(&host)).await;
+        let _ = timeout(host.pace().length, home_lease::extend_for_restart(&host)).await;
     }
 }
 
@@ -171,10 +178,10 @@ pub async fn await_successor(node: &FailoverContext) {
         .voters()
         .into_iter()
         .filter(|voter| host.is_reachable(*voter) && !host.is_witness(*voter));
-    if node.home_lease.standing().0.home != Some(node.id()) || others.count() == 0 {
+    if node.home_lease.view().0.home != Some(node.id()) || others.count() == 0 {
         return;
     }
-    host.report(|standing| standing.obstacle = None);
+    host.report(|view| view.obstacle = None);
     host.wake();
     if let Err(error) = await_home(node, |home| home != node.id()).await {
         debug!("the home has not moved: {error:#}");
@@ -185,9 +192,8 @@ async fn await_home(
     node: &FailoverContext,
     is_wanted: impl Fn(NodeId) -> bool,
 ) -> anyhow::Result<()> {
-    let mut standing = node.home_lease.watch_view();
-    let settled =
-        standing.wait_for(|(it, _)| it.home.is_some_and(&is_wanted) || it.obstacle.is_some());
+    let mut view = node.home_lease.watch_view();
+    let settled = view.wait_for(|(it, _)| it.home.is_some_and(&is_wanted) || it.obstacle.is_some());
     let settled = timeout(node.settings.network.drain + MOVE_MAX, settled).await;
     let (settled, _) =
         *settled.context("the move has not finished yet: see pgaa-agent status")??;
@@ -211,7 +217,7 @@ pub async fn move_to(node: &FailoverContext, wanted: &str) -> anyhow::Result<Act
         .roster()
         .context("this node is in no cluster")?;
     let target = membership::find_member(&roster, wanted)?;
-    let home = node.home_lease.standing().0.home;
+    let home = node.home_lease.view().0.home;
     let home = home.context("this node knows of no home now: see pgaa-agent status")?;
     let name = roster.name_of(target);
     ensure!(
@@ -230,9 +236,9 @@ pub async fn move_to(node: &FailoverContext, wanted: &str) -> anyhow::Result<Act
             .context("the home has no record")?
             .endpoints
             .grpc;
-        let patience = node.settings.network.drain + MOVE_MAX * 2;
+        let time_limit = node.settings.network.drain + MOVE_MAX * 2;
         node.peers
-            .move_home(home, address, target, patience)
+            .move_home(home, address, target, time_limit)
             .await?;
     }
     Ok(ActOutcome::done(format!("{name} is the home")))
@@ -240,7 +246,7 @@ pub async fn move_to(node: &FailoverContext, wanted: &str) -> anyhow::Result<Act
 
 /// The same on the home.
 pub async fn hand_over(node: &FailoverContext, target: NodeId) -> anyhow::Result<()> {
-    let is_home = node.home_lease.standing().0.home == Some(node.id());
+    let is_home = node.home_lease.view().0.home == Some(node.id());
     ensure!(
         is_home && target != node.id(),
         "the home has just moved: try again"

@@ -38,7 +38,7 @@ pub(super) fn in_words(node: &AgentState, obstacle: Obstacle) -> String {
 }
 
 /// How far this node is, if it has won the election and still applies its spools.
-fn replay(node: &FailoverContext) -> Option<String> {
+fn replay_progress(node: &FailoverContext) -> Option<String> {
     let is_elected = node.home_lease.watch_vote().borrow().home == Some(node.id());
     let facts = node.server.last_facts().filter(|_| is_elected)?;
     let behind = facts
@@ -58,14 +58,14 @@ fn replay(node: &FailoverContext) -> Option<String> {
 }
 
 #[must_use]
-pub fn findings(node: &FailoverContext) -> Vec<Finding> {
-    let (standing, since) = node.home_lease.standing();
-    let why = standing.obstacle.map(|obstacle| in_words(node, obstacle));
+pub fn lease_findings(node: &FailoverContext) -> Vec<Finding> {
+    let (view, since) = node.home_lease.view();
+    let why = view.obstacle.map(|obstacle| in_words(node, obstacle));
     let mut findings = Vec::new();
     if !node.settings.writes.has_lease() || node.cluster.lifecycle().stage != Stage::Ready {
         return findings;
     }
-    if let (Some(Obstacle::OtherMode(_)), Some(why)) = (standing.obstacle, &why) {
+    if let (Some(Obstacle::OtherMode(_)), Some(why)) = (view.obstacle, &why) {
         findings.push(Finding {
             severity: Health::Critical,
             code: FindingCode::WriteModeDiffers.into(),
@@ -74,8 +74,8 @@ pub fn findings(node: &FailoverContext) -> Vec<Finding> {
                 .to_owned(),
         });
     }
-    if standing.home.is_none() && node.clocks.mono().since(since) > VACANCY_MAX {
-        let why = replay(node).or(why).unwrap_or_else(|| {
+    if view.home.is_none() && node.clocks.mono().since(since) > VACANCY_MAX {
+        let why = replay_progress(node).or(why).unwrap_or_else(|| {
             "the home's server doesn't answer, or an election is under way".to_owned()
         });
         findings.push(Finding {

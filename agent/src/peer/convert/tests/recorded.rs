@@ -12,7 +12,7 @@ use pgaa_core::join::{
 use pgaa_core::rows::{
     Content, ReadTime, Repair, RepairOutcome, RightVersion, RowState, Stamp, Version,
 };
-use pgaa_core::schema::lease::{Answer, Ask, Denial, RequestKind, Term};
+use pgaa_core::schema::lease::{Denial, RequestKind, SchemaRequest, SchemaResponse, Term};
 use pgaa_core::verify::{Definition, Digest, ObjectName, Range};
 use std::fmt::Write;
 use std::fs;
@@ -82,11 +82,19 @@ const MESSAGES: [(&str, Again); 16] = [
     ),
     (
         "schema",
-        again!(wire::SchemaLeaseRequest, schema_ask, schema_ask_out),
+        again!(
+            wire::SchemaLeaseRequest,
+            decode_schema_request,
+            encode_schema_request
+        ),
     ),
     (
         "schema-answer",
-        again!(wire::SchemaLeaseReply, schema_answer, schema_answer_out),
+        again!(
+            wire::SchemaLeaseReply,
+            decode_schema_answer,
+            encode_schema_answer
+        ),
     ),
     (
         "compare",
@@ -271,27 +279,27 @@ fn schema_leases(make: &mut Maker, note: &mut impl FnMut(&str, Vec<u8>)) {
         RequestKind::Keep,
         RequestKind::Return { ended: true },
     ] {
-        let asked = Ask {
+        let asked = SchemaRequest {
             kind,
             term: Term(9),
             last: Term(8),
             known: make.many(Maker::node).into_iter().collect(),
         };
-        note("schema", schema_ask_out(&asked).encode_to_vec());
+        note("schema", encode_schema_request(&asked).encode_to_vec());
     }
     for denial in [
         None,
         Some(Denial::Held(make.node())),
         Some(Denial::Outdated),
     ] {
-        let told = Answer {
+        let told = SchemaResponse {
             denial,
             newest: Term(9),
             last: Term(8),
             leases: [Term(7), Term(9)].into(),
             awaited: true,
         };
-        note("schema-answer", schema_answer_out(&told).encode_to_vec());
+        note("schema-answer", encode_schema_answer(&told).encode_to_vec());
     }
 }
 
