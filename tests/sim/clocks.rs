@@ -2,7 +2,7 @@
 //! inside the reported interval, and nobody is called odd whose clock agrees.
 
 use crate::seeds::{Run, Tally, try_all};
-use pgaa_core::clock::consensus::{Rated, consensus};
+use pgaa_core::clock::consensus::{MeasuredClock, find_consensus};
 use pgaa_core::clock::interval::Interval;
 use pgaa_core::clock::pair::{ClockExchanges, DRIFT_PPM, Exchange, Instants, SampleOutcome};
 use pgaa_core::ids::NodeId;
@@ -289,7 +289,7 @@ fn judge(seed: u64, _traced: bool) -> Run {
         // However the error falls out, the truth lies inside.
         let inside = i64::try_from(error_us).unwrap_or(0);
         let seen = truth + rng.random_range(-inside..=inside);
-        let rated = Rated {
+        let rated = MeasuredClock {
             at: Interval::around(seen, error_us),
             tolerance_us: TOLERANCE_US,
         };
@@ -302,8 +302,8 @@ fn judge(seed: u64, _traced: bool) -> Run {
             may.push(node);
         }
     }
-    let found = consensus(&clocks);
-    let odd = found.odd(&clocks);
+    let found = find_consensus(&clocks);
+    let odd = found.outliers(&clocks);
     let missed = must.iter().filter(|node| !odd.contains(node)).count();
     let accused = odd.iter().filter(|node| !may.contains(node)).count();
     let majority = found.majority().is_some();

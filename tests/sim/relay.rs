@@ -2,7 +2,7 @@
 
 use crate::seeds::{Run, Tally, try_all};
 use pgaa_core::ids::{Lsn, NodeId};
-use pgaa_core::relay::{Relay, Stream, Streams, Supply, Wait, choose};
+use pgaa_core::relay::{Relay, Stream, Streams, Supply, Wait, choose_relay};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use std::collections::BTreeSet;
@@ -193,7 +193,7 @@ impl Mesh {
         let streams: Streams = others
             .map(|provider| (id(provider), stream(provider)))
             .collect();
-        let relay = choose(&streams, node.relay.as_ref());
+        let relay = choose_relay(&streams, node.relay.as_ref());
         if relay != node.relay {
             self.trace
                 .push(format!("{}: {me} chooses {relay:?}", self.now));

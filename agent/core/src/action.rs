@@ -48,7 +48,7 @@ pub enum Action {
         /// Whose it was.
         subscriber: NodeId,
         /// What it held back and how full the disk is, for people.
-        because: String,
+        reason: String,
     },
     /// Write a checkpoint, so that WAL nobody holds back goes.
     Checkpoint,
@@ -99,12 +99,12 @@ pub enum Action {
         /// The subscription's name.
         subscription: String,
         /// Why, for people.
-        because: String,
+        reason: String,
     },
     /// Set this node apart, durably, until an operator decides.
     Quarantine {
         /// Why, for people.
-        because: String,
+        reason: String,
     },
     /// Store which providers are relayed or refused.
     SetRoutes {
@@ -120,7 +120,7 @@ pub enum Action {
         /// The subscription's name.
         subscription: String,
         /// Why, for people.
-        because: &'static str,
+        reason: &'static str,
     },
     /// The same without interrupting its worker, which has a spool to apply.
     ReconnectReceiver {
@@ -129,7 +129,7 @@ pub enum Action {
         /// The subscription's name.
         subscription: String,
         /// Why, for people.
-        because: &'static str,
+        reason: &'static str,
     },
     /// End the sender that still serves a connection its subscriber has lost.
     EndStaleSender {
@@ -151,7 +151,7 @@ pub enum Action {
     /// Let applications write.
     OpenGate,
     /// Keep applications out, and end the sessions they have.
-    ShutGate,
+    CloseGate,
     /// Start the protocol by which a node joins members that serve writes.
     StartJoin,
     /// Start to synchronise this node anew: it has lost what it needs next from a member.
@@ -186,8 +186,8 @@ impl fmt::Display for Action {
                 write!(f, "drop subscription {subscription}")
             }
             Action::DropSlot { slot, .. } => write!(f, "drop slot {slot}"),
-            Action::GiveUpSlot { slot, because, .. } => {
-                write!(f, "drop slot {slot}: {because}")
+            Action::GiveUpSlot { slot, reason, .. } => {
+                write!(f, "drop slot {slot}: {reason}")
             }
             Action::Checkpoint => write!(f, "write a checkpoint"),
             Action::EnsureLocalNode => write!(f, "create or correct the pglogical node"),
@@ -206,17 +206,17 @@ impl fmt::Display for Action {
             }
             Action::DisableSubscription {
                 subscription,
-                because,
-            } => write!(f, "disable subscription {subscription}: {because}"),
-            Action::Quarantine { because } => write!(f, "quarantine this node: {because}"),
+                reason,
+            } => write!(f, "disable subscription {subscription}: {reason}"),
+            Action::Quarantine { reason } => write!(f, "quarantine this node: {reason}"),
             Action::SetRoutes { summary, .. } => f.write_str(summary),
             Action::KickSubscription {
-                provider, because, ..
+                provider, reason, ..
             }
             | Action::ReconnectReceiver {
-                provider, because, ..
+                provider, reason, ..
             } => {
-                write!(f, "reconnect to {} ({because})", provider.short())
+                write!(f, "reconnect to {} ({reason})", provider.short())
             }
             Action::EndStaleSender { subscriber, .. } => {
                 write!(f, "end the stale sender for {}", subscriber.short())
@@ -224,7 +224,7 @@ impl fmt::Display for Action {
             Action::AddTable { table, .. } => write!(f, "replicate table {table}"),
             Action::DeclareReady => write!(f, "become ready"),
             Action::OpenGate => write!(f, "allow client connections"),
-            Action::ShutGate => write!(f, "block client connections"),
+            Action::CloseGate => write!(f, "block client connections"),
             Action::StartJoin => write!(f, "start joining"),
             Action::StartResync => write!(f, "start the resynchronisation of this node"),
             Action::CommitJoin => write!(f, "have the members keep the slots for this node"),
@@ -238,7 +238,7 @@ impl fmt::Display for Action {
 impl Action {
     /// Can this action lose data when it is wrong?
     #[must_use]
-    pub fn destructive(&self) -> bool {
+    pub fn is_destructive(&self) -> bool {
         match self {
             Action::DropSubscription { .. }
             | Action::DropSlot { .. }
@@ -266,7 +266,7 @@ impl Action {
             | Action::AddTable { .. }
             | Action::DeclareReady
             | Action::OpenGate
-            | Action::ShutGate
+            | Action::CloseGate
             | Action::StartJoin
             | Action::StartResync
             | Action::CommitJoin

@@ -14,27 +14,27 @@ const SERIES_MAX: u64 = (1 << 31) - 2;
 
 /// The number above which the heartbeats of a series lie.
 #[must_use]
-pub fn floor(series: u64) -> u64 {
+pub fn series_floor(series: u64) -> u64 {
     series.min(SERIES_MAX) << SERIES_BITS
 }
 
 /// The series that a heartbeat belongs to; 0 for those of agents that numbered them from 1.
 #[must_use]
-pub fn series(number: u64) -> u64 {
+pub fn series_of(number: u64) -> u64 {
     number >> SERIES_BITS
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{floor, series};
+    use super::{series_floor, series_of};
 
     #[test]
     fn each_series_lies_above_the_one_before() {
-        assert_eq!(series(1_234), 0);
-        assert_eq!(series(floor(3)), 3);
-        assert_eq!(series(floor(3) + 1_000_000), 3);
-        assert!(floor(4) > floor(3) + u64::from(u32::MAX));
+        assert_eq!(series_of(1_234), 0);
+        assert_eq!(series_of(series_floor(3)), 3);
+        assert_eq!(series_of(series_floor(3) + 1_000_000), 3);
+        assert!(series_floor(4) > series_floor(3) + u64::from(u32::MAX));
         // A damaged row may claim anything: there is room above it all the same.
-        assert!(floor(u64::MAX) < i64::MAX.unsigned_abs() - u64::from(u32::MAX));
+        assert!(series_floor(u64::MAX) < i64::MAX.unsigned_abs() - u64::from(u32::MAX));
     }
 }

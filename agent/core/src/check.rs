@@ -9,7 +9,7 @@ use thiserror::Error;
 
 /// What is wrong with a plan.
 #[derive(Debug, Error, Clone, PartialEq, Eq)]
-pub enum Flaw {
+pub enum PlanViolation {
     /// Something destructive although PostgreSQL could not be seen.
     #[error("the plan wants to {0} although PostgreSQL could not be checked")]
     DestructiveOnUnknown(String),
@@ -38,22 +38,22 @@ pub enum Flaw {
 }
 
 /// Checks a plan against the invariants.
-pub fn check(plan: &Plan, inputs: &Inputs<'_>) -> Result<(), Flaw> {
+pub fn check_plan(plan: &Plan, inputs: &Inputs<'_>) -> Result<(), PlanViolation> {
     for (index, action) in plan.actions.iter().enumerate() {
         if plan.actions[..index].contains(action) {
-            return Err(Flaw::Twice(action.to_string()));
+            return Err(PlanViolation::Twice(action.to_string()));
         }
         let is_blind =
             !inputs.policy.is_witness && matches!(inputs.observed.postgres, Fact::Unknown(_));
-        if action.destructive() && is_blind {
-            return Err(Flaw::DestructiveOnUnknown(action.to_string()));
+        if action.is_destructive() && is_blind {
+            return Err(PlanViolation::DestructiveOnUnknown(action.to_string()));
         }
         check_one(action, inputs)?;
     }
     Ok(())
 }
 
-fn check_one(action: &Action, inputs: &Inputs<'_>) -> Result<(), Flaw> {
+fn check_one(action: &Action, inputs: &Inputs<'_>) -> Result<(), PlanViolation> {
     let removed = |node| {
         inputs
             .roster
@@ -66,38 +66,38 @@ fn check_one(action: &Action, inputs: &Inputs<'_>) -> Result<(), Flaw> {
             // A founding member that never spoke has nothing a slot could hold.
             let founding = inputs.lifecycle.stage == Stage::Founding && silent(subscriber);
             if !removed(subscriber) && !founding {
-                return Err(Flaw::DropsLivingEdge(action.to_string()));
+                return Err(PlanViolation::DropsLivingEdge(action.to_string()));
             }
         }
         Action::GiveUpSlot { slot, .. } => {
             let proven = to_give_up(inputs).is_some_and(|(held, _)| held.slot == *slot);
             if !proven {
-                return Err(Flaw::GivesUpUnproven(action.to_string()));
+                return Err(PlanViolation::GivesUpUnproven(action.to_string()));
             }
         }
         Action::Quarantine { .. } => {
             if rolled_back(inputs).is_none() {
-                return Err(Flaw::QuarantinedUnproven(action.to_string()));
+                return Err(PlanViolation::QuarantinedUnproven(action.to_string()));
             }
         }
         Action::StartResync => {
             if !resync_wanted(inputs) {
-                return Err(Flaw::ResyncUnproven);
+                return Err(PlanViolation::ResyncUnproven);
             }
         }
         Action::RestartPostgres { .. } => {
             if inputs.lifecycle.stage.took_writes() || postgres.is_some_and(|p| p.has_rows) {
-                return Err(Flaw::RestartAfterWrites);
+                return Err(PlanViolation::RestartAfterWrites);
             }
         }
         Action::CreateLateSlot { subscriber, .. } => {
             if inputs.lifecycle.late_slots.contains_key(subscriber) {
-                return Err(Flaw::SlotUnderWrites(action.to_string()));
+                return Err(PlanViolation::SlotUnderWrites(action.to_string()));
             }
         }
         Action::CreateSlot { .. } => {
             if inputs.lifecycle.stage.took_writes() || postgres.is_some_and(|p| p.gate_open) {
-                return Err(Flaw::SlotUnderWrites(action.to_string()));
+                return Err(PlanViolation::SlotUnderWrites(action.to_string()));
             }
         }
         Action::Prepare
@@ -118,7 +118,7 @@ fn check_one(action: &Action, inputs: &Inputs<'_>) -> Result<(), Flaw> {
         | Action::AddTable { .. }
         | Action::DeclareReady
         | Action::OpenGate
-        | Action::ShutGate
+        | Action::CloseGate
         | Action::StartJoin
         | Action::CommitJoin
         | Action::AnnounceLeaving { .. }

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 pub const SLIP: u64 = 16 << 20;
 
 /// Does `shown` lie so far before `seen` that no crash explains it?
-fn behind(shown: Lsn, seen: Lsn) -> bool {
+fn is_rolled_back(shown: Lsn, seen: Lsn) -> bool {
     shown.0.saturating_add(SLIP) < seen.0
 }
 
@@ -71,7 +71,7 @@ pub struct History {
 impl History {
     /// Takes a newer record of a node. One that says nothing of its WAL, because the server
     /// didn't answer, proves nothing.
-    pub fn note(&mut self, record: &NodeRecord) {
+    pub fn note_record(&mut self, record: &NodeRecord) {
         let node = record.node;
         let same = |epoch: DataEpoch| epoch == record.epoch;
         self.rolled_back
@@ -85,7 +85,7 @@ impl History {
             .furthest
             .entry(node)
             .or_insert((record.epoch, record.wal));
-        if behind(record.wal, *seen) {
+        if is_rolled_back(record.wal, *seen) {
             let rolled_back = RolledBack {
                 epoch: record.epoch,
                 seen: *seen,
@@ -106,7 +106,7 @@ impl History {
 
     /// Takes a record of this node that another member holds. Returns whether it says more than
     /// what is known.
-    pub fn vouch(&mut self, record: &NodeRecord) -> bool {
+    pub fn note_own_record(&mut self, record: &NodeRecord) -> bool {
         let vouched = Vouched {
             version: record.version,
             epoch: record.epoch,
@@ -128,12 +128,12 @@ impl History {
     /// Does this node's database, whose WAL ends at `wal`, show less than it, or others, have seen
     /// of it?
     #[must_use]
-    pub fn own(&self, me: NodeId, epoch: DataEpoch, wal: Lsn) -> Option<RolledBack> {
+    pub fn own_rollback(&self, me: NodeId, epoch: DataEpoch, wal: Lsn) -> Option<RolledBack> {
         let vouched = self.vouched.map(|vouched| (vouched.epoch, vouched.wal));
         let known = self.furthest.get(&me).copied().into_iter().chain(vouched);
         let seen = known.filter(|(of, _)| *of == epoch).map(|(_, seen)| seen);
         let seen = seen.max()?;
-        behind(wal, seen).then_some(RolledBack {
+        is_rolled_back(wal, seen).then_some(RolledBack {
             epoch,
             seen,
             shown: wal,

@@ -16,7 +16,7 @@ pub struct IdleTimer(Option<(i64, Mono)>);
 
 impl IdleTimer {
     /// Notes one turn of the reconciler, and returns whether the node is idle.
-    pub fn note(&mut self, inputs: &Inputs<'_>, plan: &Plan) -> bool {
+    pub fn note_iteration(&mut self, inputs: &Inputs<'_>, plan: &Plan) -> bool {
         let facts = inputs.observed.postgres.known();
         let activity = facts.and_then(|facts| facts.activity);
         let activity = activity.filter(|_| is_settled(inputs, plan));

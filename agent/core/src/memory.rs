@@ -51,7 +51,7 @@ pub struct Memory {
     /// Since when each slot has had the sender it has.
     pub senders: BTreeMap<String, (i32, Mono)>,
     /// Subscribers that say that no worker reads what this node sends them.
-    pub unread: BTreeMap<NodeId, Unread>,
+    pub unread: BTreeMap<NodeId, UnreadEdge>,
     /// The members that answer, and whose edges from this node don't replicate: their positions, and since when they have had them.
     pub unreached: BTreeMap<NodeId, (Lsn, Mono)>,
     /// What each slot has held back lately.
@@ -88,7 +88,7 @@ pub struct RelaySpell {
 
 /// What a subscriber that has no worker for its edge from here gave rise to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Unread {
+pub struct UnreadEdge {
     /// Since when its record has said so, without saying in between that the edge replicates.
     pub since: Mono,
     /// When the sender was last ended for it, on which version of the record, and how often.
@@ -97,7 +97,7 @@ pub struct Unread {
 
 impl Memory {
     /// Notes what changed since the last look.
-    pub fn note(&mut self, observed: &Observed, now: Mono) {
+    pub fn note_observation(&mut self, observed: &Observed, now: Mono) {
         self.note_peers(observed, now);
         let Some(postgres) = observed.postgres.known() else {
             return;
@@ -133,9 +133,9 @@ impl Memory {
 
     /// The own record was published, with this heartbeat in it, from this look.
     pub fn note_published(&mut self, heartbeat: u64, observed: &Observed) {
-        let looked = observed.postgres.known();
-        if looked.is_some_and(|seen| seen.epoch.is_some()) {
-            self.series = Some(beats::series(heartbeat));
+        let observation = observed.postgres.known();
+        if observation.is_some_and(|facts| facts.epoch.is_some()) {
+            self.series = Some(beats::series_of(heartbeat));
         }
     }
 
@@ -207,7 +207,7 @@ impl Memory {
             .retain(|name, _| postgres.slots.contains_key(name));
         for (name, slot) in &postgres.slots {
             let growth = self.growth.entry(name.clone()).or_default();
-            growth.note(slot.retained_bytes, now);
+            growth.note_retained(slot.retained_bytes, now);
         }
         let sender = |name: &str| postgres.slots.get(name).and_then(|slot| slot.sender);
         self.senders
@@ -233,7 +233,7 @@ impl Memory {
             .retain(|node, _| matches!(state(node), Some(EdgeState::Down | EdgeState::Connecting)));
         for node in roster.records.keys() {
             if state(node) == Some(EdgeState::Down) {
-                let unread = Unread {
+                let unread = UnreadEdge {
                     since: now,
                     ended: None,
                 };

@@ -79,7 +79,7 @@ impl MeshConfig {
 
     /// The setting as people see it, without a file's content.
     #[must_use]
-    pub fn shown(&self, name: &str) -> Option<String> {
+    pub fn display_value(&self, name: &str) -> Option<String> {
         let file = |file: &MeshFile| format!("\"/(the file of version {})\"", file.since);
         let value = self.values.get(name).cloned();
         value.or_else(|| self.files.get(name).map(file))

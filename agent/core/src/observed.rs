@@ -335,7 +335,7 @@ pub struct SlotFacts {
     /// `confirmed_flush_lsn`.
     pub confirmed: Lsn,
     /// Was it dropped and made anew under its name, by somebody else? Then there is a gap before it.
-    pub made_anew: bool,
+    pub recreated: bool,
 }
 
 /// The newest heartbeat of one node that has arrived.

@@ -50,17 +50,17 @@ pub enum Publication {
 /// Makes the new record, with the version one above `previous`'s; a shell that persists a counter
 /// raises it to that. `None` while PostgreSQL has never been seen: there is nothing to say yet.
 #[must_use]
-pub fn publish(
+pub fn next_publication(
     publisher: &Publisher,
     inputs: &Inputs<'_>,
-    seen: PublishedFacts,
+    facts: PublishedFacts,
     previous: Option<&NodeRecord>,
 ) -> Option<Publication> {
-    let record = make(publisher, inputs, &seen, previous)?;
+    let record = make_record(publisher, inputs, &facts, previous)?;
     let Some(previous) = previous else {
         return Some(Publication::Changed(record));
     };
-    if !says_the_same(&record, previous) {
+    if !has_same_content(&record, previous) {
         return Some(Publication::Changed(record));
     }
     let age_ms = record.written_at.0.saturating_sub(previous.written_at.0);
@@ -90,7 +90,7 @@ pub struct PublishedFacts {
     pub findings: Vec<Finding>,
 }
 
-fn make(
+fn make_record(
     publisher: &Publisher,
     inputs: &Inputs<'_>,
     seen: &PublishedFacts,
@@ -182,20 +182,20 @@ fn newest_heartbeat(
 ) -> u64 {
     let said = previous.map_or(0, |r| r.heartbeat);
     // Without an epoch there is no mesh to look at yet.
-    let Some(postgres) = postgres.filter(|seen| seen.epoch.is_some()) else {
+    let Some(postgres) = postgres.filter(|facts| facts.epoch.is_some()) else {
         return said;
     };
     let written = postgres.heartbeats.get(&inputs.me);
     let newest = written.map_or(0, |beat| beat.number).max(said);
     let series = match inputs.memory.series {
-        Some(series) if !loses(inputs, previous) => series,
-        Some(_) | None => beats::series(newest) + 1,
+        Some(series) if !loses_slot(inputs, previous) => series,
+        Some(_) | None => beats::series_of(newest) + 1,
     };
-    newest.max(beats::floor(series))
+    newest.max(beats::series_floor(series))
 }
 
 /// Is a slot gone that the last record spoke of, whose member is still there?
-fn loses(inputs: &Inputs<'_>, previous: Option<&NodeRecord>) -> bool {
+fn loses_slot(inputs: &Inputs<'_>, previous: Option<&NodeRecord>) -> bool {
     let (Some(roster), Some(slots)) = (inputs.roster, slots_for(inputs)) else {
         return false;
     };
@@ -205,16 +205,16 @@ fn loses(inputs: &Inputs<'_>, previous: Option<&NodeRecord>) -> bool {
 
 /// Do two records differ in nothing but the numbers that change all the time?
 #[must_use]
-pub fn says_the_same(one: &NodeRecord, other: &NodeRecord) -> bool {
-    settled(one) == settled(other)
+pub fn has_same_content(one: &NodeRecord, other: &NodeRecord) -> bool {
+    without_volatile_fields(one) == without_volatile_fields(other)
 }
 
 /// The record without the numbers that change all the time.
-fn settled(record: &NodeRecord) -> NodeRecord {
+fn without_volatile_fields(record: &NodeRecord) -> NodeRecord {
     let mut settled = record.clone();
     settled.version = 0;
     // A new series is what others wait for.
-    settled.heartbeat = beats::series(record.heartbeat);
+    settled.heartbeat = beats::series_of(record.heartbeat);
     settled.wal = Lsn(0);
     settled.copied_percent = None;
     settled.anomalies = None;

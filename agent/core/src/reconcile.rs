@@ -15,7 +15,7 @@ use crate::lifecycle::Stage;
 use crate::memory::Memory;
 use crate::observed::Observed;
 use crate::plan::{Inputs, Plan, awaits_joiner};
-use crate::publish::{Publication, PublishedFacts, Publisher, publish};
+use crate::publish::{Publication, PublishedFacts, Publisher, next_publication};
 use crate::record::{JoinPhase, NodeRecord};
 use crate::roster::Roster;
 use crate::time::Mono;
@@ -47,7 +47,7 @@ pub fn note_observation(
         memory.stage = Some(stage);
         memory.stage_since = Some(now);
     }
-    memory.note(observed, now);
+    memory.note_observation(observed, now);
     if let Some(roster) = roster {
         memory.note_roster(me, roster, now);
     }
@@ -76,7 +76,7 @@ pub fn record_update(
     facts: PublishedFacts,
 ) -> Option<RecordUpdate> {
     let previous = inputs.roster.and_then(|r| r.record(inputs.me));
-    let (record, announce) = match publish(publisher, inputs, facts, previous)? {
+    let (record, announce) = match next_publication(publisher, inputs, facts, previous)? {
         Publication::Changed(record) => (record, true),
         Publication::Refreshed(record) => (record, false),
         Publication::Unchanged => return None,

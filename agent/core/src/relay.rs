@@ -67,7 +67,7 @@ pub struct Relay {
 
 /// The relay that should run now.
 #[must_use]
-pub fn choose(streams: &Streams, current: Option<&Relay>) -> Option<Relay> {
+pub fn choose_relay(streams: &Streams, current: Option<&Relay>) -> Option<Relay> {
     let has = |node: &NodeId, supply| streams.get(node).is_some_and(|it| it.supply == supply);
     let usable = current
         .filter(|relay| has(&relay.peer, Supply::Available) || has(&relay.peer, Supply::Held));
@@ -88,7 +88,7 @@ pub fn choose(streams: &Streams, current: Option<&Relay>) -> Option<Relay> {
     waits.sort_by_key(|(_, wait)| std::cmp::Reverse((wait.author, wait.position)));
     authors.extend(waits.iter().map(|(_, wait)| wait.author));
     let peer = match usable {
-        Some(relay) => successor(streams, relay, &waits).unwrap_or(relay.peer),
+        Some(relay) => find_successor(streams, relay, &waits).unwrap_or(relay.peer),
         None => waits.first()?.0,
     };
     (!authors.is_empty()).then_some(Relay { peer, authors })
@@ -110,7 +110,7 @@ fn may_interrupt(streams: &Streams, relay: &Relay) -> bool {
 }
 
 /// A peer that has transactions of a relayed author which the relay doesn't deliver.
-fn successor(streams: &Streams, relay: &Relay, waits: &[(NodeId, Wait)]) -> Option<NodeId> {
+fn find_successor(streams: &Streams, relay: &Relay, waits: &[(NodeId, Wait)]) -> Option<NodeId> {
     let peer = streams.get(&relay.peer)?;
     let is_exhausted =
         peer.wait.is_none() && !peer.is_applying && !(STILL..SILENCE_MAX).contains(&peer.still_for);
@@ -178,7 +178,7 @@ mod tests {
     #[test]
     fn only_an_unavailable_author_that_a_stream_waits_for_is_relayed() {
         let chosen = |supply, awaited| {
-            choose(
+            choose_relay(
                 &streams(&[(supply, None, 3), (Available, awaited, 1)]),
                 None,
             )
@@ -198,14 +198,17 @@ mod tests {
     fn a_relay_that_may_be_decoding_a_large_transaction_is_not_interrupted() {
         for (silent_s, stays) in [(0, false), (10, true), (60, false)] {
             let returned = streams(&[(Available, None, 70), (Available, None, silent_s)]);
-            assert_eq!(choose(&returned, Some(&relay(2))), stays.then(|| relay(2)));
+            assert_eq!(
+                choose_relay(&returned, Some(&relay(2))),
+                stays.then(|| relay(2))
+            );
             let further = streams(&[
                 (Unavailable, None, 70),
                 (Available, None, silent_s),
                 (Available, Some(1), 3),
             ]);
             assert_eq!(
-                choose(&further, Some(&relay(2))),
+                choose_relay(&further, Some(&relay(2))),
                 Some(relay(if stays { 2 } else { 3 }))
             );
         }

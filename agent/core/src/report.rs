@@ -6,7 +6,7 @@ use crate::flow::FlowReport;
 use crate::ids::NodeId;
 use crate::lifecycle::Stage;
 use crate::observed::{Fact, PostgresFacts, Reach};
-use crate::plan::{Inputs, Plan, clock, desired_providers, held, state_of};
+use crate::plan::{Inputs, Plan, clock, desired_providers, retained_wal, state_of};
 use crate::record::{EdgeState, NodeRecord};
 use crate::restore::proof::Proofs;
 use crate::roster::Roster;
@@ -64,7 +64,7 @@ pub struct StatusInputs {
 
 /// Makes the report.
 #[must_use]
-pub fn report(inputs: &Inputs<'_>, plan: &Plan, mut around: StatusInputs) -> StatusReport {
+pub fn build_report(inputs: &Inputs<'_>, plan: &Plan, mut around: StatusInputs) -> StatusReport {
     let postgres = inputs.observed.postgres.known();
     let awaits_restart = postgres.is_some_and(PostgresFacts::awaits_first_restart);
     if awaits_restart {
@@ -76,7 +76,7 @@ pub fn report(inputs: &Inputs<'_>, plan: &Plan, mut around: StatusInputs) -> Sta
         .roster
         .map_or_else(Vec::new, |r| member_rows(inputs, r, &around));
     let mut findings = plan.findings.clone();
-    findings.extend(clock::findings(inputs));
+    findings.extend(clock::clock_findings(inputs));
     findings.extend(around.findings.iter().cloned());
     findings.extend(state_finding(inputs, &around).filter(|_| !awaits_restart));
     findings.extend(
@@ -91,7 +91,7 @@ pub fn report(inputs: &Inputs<'_>, plan: &Plan, mut around: StatusInputs) -> Sta
     let (witnesses, members): (Vec<_>, Vec<_>) = everyone.into_iter().partition(is_witness);
     let nodes = members.iter().chain(&witnesses);
     let nodes: Vec<&str> = nodes.map(|it| it.name.as_str()).collect();
-    let causes = causes::fold(&findings, &around.answered_by.name, &nodes).into_iter();
+    let causes = causes::fold_findings(&findings, &around.answered_by.name, &nodes).into_iter();
     let ordered = causes.flat_map(|it| [it.finding].into_iter().chain(it.consequences));
     let findings: Vec<Finding> = ordered.cloned().collect();
     let mut waiting_on = around.founding_waiting.clone();
@@ -126,20 +126,20 @@ pub fn report(inputs: &Inputs<'_>, plan: &Plan, mut around: StatusInputs) -> Sta
 }
 
 fn local_row(inputs: &Inputs<'_>, around: &StatusInputs) -> LocalReport {
-    let (mut state, phase, mut because) = state_of(inputs);
+    let (mut state, phase, mut reason) = state_of(inputs);
     if let (Some((_, founding, why)), NodeState::Discovering) = (&around.founding, state) {
         state = *founding;
-        because.clone_from(why);
+        reason.clone_from(why);
     }
     if state == NodeState::Ready && !inputs.policy.is_witness {
         if around.home.is_reader(inputs.me) {
-            "in the mesh, serving reads".clone_into(&mut because);
+            "in the mesh, serving reads".clone_into(&mut reason);
         } else if around
             .durability
             .as_ref()
             .is_some_and(DurabilityReport::blocks_commits)
         {
-            "in the mesh, but commits wait for other nodes".clone_into(&mut because);
+            "in the mesh, but commits wait for other nodes".clone_into(&mut reason);
         }
     }
     let postgres = inputs.observed.postgres.known();
@@ -147,7 +147,7 @@ fn local_row(inputs: &Inputs<'_>, around: &StatusInputs) -> LocalReport {
         state,
         phase,
         progress: around.progress.clone(),
-        because,
+        reason,
         since: around.since,
         gate_open: postgres.is_some_and(|p| p.gate_open),
         ordinal: inputs.lifecycle.ordinal,
@@ -161,7 +161,10 @@ fn local_row(inputs: &Inputs<'_>, around: &StatusInputs) -> LocalReport {
             .map(|p| p.restart_pending.clone())
             .unwrap_or_default(),
         clock: inputs.observed.clock.local,
-        withheld: around.withheld.clone().or_else(|| clock::withheld(inputs)),
+        withheld: around
+            .withheld
+            .clone()
+            .or_else(|| clock::unready_reason(inputs)),
         behind_ms: behind_ms(inputs),
         certificate_expires: around.certificate_expires,
         wal_disk: inputs.observed.wal_disk.known().copied(),
@@ -292,7 +295,7 @@ fn edge_rows(inputs: &Inputs<'_>, roster: &Roster, around: &StatusInputs) -> Vec
             rows.push(edge_row(inputs, roster, around, *subscriber, *provider));
         }
     }
-    for held in held(inputs) {
+    for held in retained_wal(inputs) {
         let own =
             |row: &&mut EdgeRow| row.provider == inputs.me && row.subscriber == held.subscriber;
         if let Some(row) = rows.iter_mut().find(own) {
@@ -329,7 +332,7 @@ fn edge_row(
         subscriber,
         provider,
         state: report.map_or(EdgeState::Unknown, |r| r.state),
-        desired: desired(inputs, roster, subscriber, provider),
+        desired: desired_edge_state(inputs, roster, subscriber, provider),
         lag_ms: report.and_then(|r| r.lag_ms),
         detail: report.map(|r| r.detail.clone()).unwrap_or_default(),
         command: report.map(|r| r.command.clone()).unwrap_or_default(),
@@ -353,7 +356,7 @@ fn edge_row(
 }
 
 /// What an edge should be: replicating between members that are ready or being made so.
-fn desired(
+fn desired_edge_state(
     inputs: &Inputs<'_>,
     roster: &Roster,
     subscriber: NodeId,
@@ -435,9 +438,9 @@ fn state_finding(inputs: &Inputs<'_>, around: &StatusInputs) -> Option<Finding> 
     Some(Finding {
         severity,
         code: FindingCode::NotReady.into(),
-        text: format!("this node is {}: {}", row.state.label(), row.because),
+        text: format!("this node is {}: {}", row.state.label(), row.reason),
         command: match row.state {
-            NodeState::Quarantined => way_back(inputs, around),
+            NodeState::Quarantined => quarantine_remedy(inputs, around),
             NodeState::Booting if row.postgres_error.is_some_and(|why| why.contains("pg_stat_activity")) => {
                 "SELECT pid, pg_blocking_pids(pid), query FROM pg_stat_activity -- or restart a server that doesn't answer".to_owned()
             }
@@ -463,7 +466,7 @@ fn state_finding(inputs: &Inputs<'_>, around: &StatusInputs) -> Option<Finding> 
 }
 
 /// How a machine that is set apart becomes a node again: a new one.
-fn way_back(inputs: &Inputs<'_>, around: &StatusInputs) -> String {
+fn quarantine_remedy(inputs: &Inputs<'_>, around: &StatusInputs) -> String {
     // The member itself is well, and must not be forgotten.
     if inputs.lifecycle.copied {
         return "systemctl stop pgaa-agent && pg_dropcluster --stop $(ls /etc/postgresql) main && pgaa-agent image prepare \

@@ -7,7 +7,7 @@ use crate::plan::Inputs;
 use crate::state::NodeState;
 use crate::status::{Finding, FindingCode, Health};
 use crate::time::Mono;
-use crate::unreplicated::named;
+use crate::unreplicated::abbreviate_names;
 use std::time::Duration;
 
 /// The migration with which a node can apply roles. A change for a table that a node lacks would stop
@@ -46,14 +46,14 @@ pub fn are_due(inputs: &Inputs<'_>, tried: Option<Mono>) -> bool {
 
 /// Names the roles that can't be applied here.
 #[must_use]
-pub fn finding(problems: &[String]) -> Option<Finding> {
+pub fn role_finding(problems: &[String]) -> Option<Finding> {
     let count = u64::try_from(problems.len()).unwrap_or(u64::MAX);
     (!problems.is_empty()).then(|| Finding {
         severity: Health::Degraded,
         code: FindingCode::RolePending.into(),
         text: format!(
             "changes of roles can't be applied here yet: {}",
-            named(problems, count, NAMED_MAX)
+            abbreviate_names(problems, count, NAMED_MAX)
         ),
         command: "correct the cause on this node, for example with REASSIGN OWNED and DROP OWNED"
             .to_owned(),

@@ -174,7 +174,7 @@ impl Roster {
                 return false;
             }
         }
-        self.history.note(&record);
+        self.history.note_record(&record);
         self.insert(record);
         true
     }

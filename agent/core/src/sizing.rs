@@ -30,7 +30,7 @@ pub struct SizedParameter {
 
 /// The parameters for which this machine needs other values than `initdb` leaves.
 #[must_use]
-pub fn sized(machine: Resources) -> Vec<SizedParameter> {
+pub fn sized_parameters(machine: Resources) -> Vec<SizedParameter> {
     let Resources {
         memory_bytes,
         processors,
@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     fn line(memory_bytes: u64, processors: u64, disk_bytes: u64) -> String {
-        let all = sized(Resources {
+        let all = sized_parameters(Resources {
             memory_bytes,
             processors,
             disk_bytes,

@@ -2,7 +2,7 @@
 //!
 //! Must not know how they are observed.
 
-use crate::guard::in_words;
+use crate::guard::format_size;
 use crate::status::{Finding, FindingCode, Health};
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -87,30 +87,34 @@ impl LateEdge {
         let name = &self.provider;
         if let Some((lock, remedy)) = self.worker.as_ref().and_then(lock_wait) {
             let text = format!("changes from {name} wait for {lock}");
-            return Some(warning(FindingCode::ApplyBlocked, text, remedy));
+            return Some(degraded_finding(FindingCode::ApplyBlocked, text, remedy));
         }
         let sender = match (&self.sender, &self.worker) {
-            (SenderObservation::Unreachable(why), _) => return Some(self.unreachable(why)),
-            (SenderObservation::Refused(error), None) => return Some(self.failed(error)),
+            (SenderObservation::Unreachable(why), _) => return Some(self.unreachable_finding(why)),
+            (SenderObservation::Refused(error), None) => return Some(self.failure_finding(error)),
             (SenderObservation::Answered(_), None) => {
-                return self.last_error.as_ref().map(|error| self.failed(error));
+                return self
+                    .last_error
+                    .as_ref()
+                    .map(|error| self.failure_finding(error));
             }
             (SenderObservation::Answered(sender), Some(_)) => sender.as_ref(),
             (SenderObservation::Refused(_), Some(_)) => None,
         };
         if let Some((lock, remedy)) = sender.and_then(lock_wait) {
             let text = format!("{name} can't send its changes: there it waits for {lock}");
-            return Some(warning(
+            return Some(degraded_finding(
                 FindingCode::SenderBlocked,
                 text,
                 format!("on {name}: {remedy}"),
             ));
         }
         let worker = self.worker.as_ref()?;
-        self.large(worker).or_else(|| self.slow(worker, sender?))
+        self.large_transaction_finding(worker)
+            .or_else(|| self.slow_apply_finding(worker, sender?))
     }
 
-    fn unreachable(&self, why: &str) -> Finding {
+    fn unreachable_finding(&self, why: &str) -> Finding {
         let (name, address) = (&self.provider, self.address);
         let text = format!(
             "the network doesn't let this node reach PostgreSQL on {name} ({address}): {why}"
@@ -119,19 +123,19 @@ impl LateEdge {
             "open TCP port {} of {name} in the firewall, and check the route to it",
             address.port()
         );
-        warning(FindingCode::ProviderUnreachable, text, remedy)
+        degraded_finding(FindingCode::ProviderUnreachable, text, remedy)
     }
 
-    fn failed(&self, error: &str) -> Finding {
+    fn failure_finding(&self, error: &str) -> Finding {
         let name = &self.provider;
         let text = format!("{name} sends no changes: {error}");
         let remedy = format!(
             "correct that on {name}, whose server log has the details; the agents then reconnect"
         );
-        warning(FindingCode::SenderFailed, text, remedy)
+        degraded_finding(FindingCode::SenderFailed, text, remedy)
     }
 
-    fn large(&self, worker: &StreamProcess) -> Option<Finding> {
+    fn large_transaction_finding(&self, worker: &StreamProcess) -> Option<Finding> {
         (worker.transaction_age >= LARGE_MIN).then(|| {
             let work = worker.statement.as_ref().map_or_else(
                 || "smaller transactions keep the lag low".to_owned(),
@@ -143,11 +147,15 @@ impl LateEdge {
                 on_table(worker),
                 worker.transaction_age.as_secs()
             );
-            warning(FindingCode::LargeTransaction, text, "pgaa-agent wait --for=converged".to_owned())
+            degraded_finding(FindingCode::LargeTransaction, text, "pgaa-agent wait --for=converged".to_owned())
         })
     }
 
-    fn slow(&self, worker: &StreamProcess, sender: &StreamProcess) -> Option<Finding> {
+    fn slow_apply_finding(
+        &self,
+        worker: &StreamProcess,
+        sender: &StreamProcess,
+    ) -> Option<Finding> {
         let name = &self.provider;
         let (why, remedy) = match (worker.waits_for_network, sender.waits_for_network) {
             _ if self.lag < SLOW_MIN => return None,
@@ -160,7 +168,10 @@ impl LateEdge {
                 format!("write less on {name}, or give this node faster processors or disks"),
             ),
             (true, false) if sender.backlog_bytes > 0 => (
-                format!("it has {} of WAL to decode", in_words(sender.backlog_bytes)),
+                format!(
+                    "it has {} of WAL to decode",
+                    format_size(sender.backlog_bytes)
+                ),
                 "pgaa-agent wait --for=converged".to_owned(),
             ),
             (true, false) => return None,
@@ -169,7 +180,7 @@ impl LateEdge {
             "changes from {name} are {} s late: {why}",
             self.lag.as_secs()
         );
-        Some(warning(FindingCode::EdgeSlow, text, remedy))
+        Some(degraded_finding(FindingCode::EdgeSlow, text, remedy))
     }
 }
 
@@ -205,7 +216,7 @@ fn on_table(process: &StreamProcess) -> String {
         .map_or_else(String::new, |table| format!(" on {table}"))
 }
 
-fn warning(code: FindingCode, text: String, command: String) -> Finding {
+fn degraded_finding(code: FindingCode, text: String, command: String) -> Finding {
     Finding {
         severity: Health::Degraded,
         code: code.into(),

@@ -68,11 +68,11 @@ pub struct Transition {
     /// to this one,
     pub to: NodeState,
     /// because of this.
-    pub because: &'static str,
+    pub reason: &'static str,
 }
 
-const fn t(from: NodeState, to: NodeState, because: &'static str) -> Transition {
-    Transition { from, to, because }
+const fn transition(from: NodeState, to: NodeState, reason: &'static str) -> Transition {
+    Transition { from, to, reason }
 }
 
 /// Every transition there is. `Booting` can be reached from anywhere by a restart of the agent
@@ -83,50 +83,50 @@ pub const TRANSITIONS: &[Transition] = {
         Ready, Resyncing, WaitingForClock,
     };
     &[
-        t(Booting, Configuring, "PostgreSQL answers"),
-        t(
+        transition(Booting, Configuring, "PostgreSQL answers"),
+        transition(
             Configuring,
             Discovering,
             "settings, role, database and extension are right",
         ),
-        t(Discovering, Forming, "peers answer, none is a member"),
-        t(Discovering, Enrolling, "a peer is a member"),
-        t(
+        transition(Discovering, Forming, "peers answer, none is a member"),
+        transition(Discovering, Enrolling, "a peer is a member"),
+        transition(
             Forming,
             Enrolling,
             "the decree names this node, or a cluster was founded without it",
         ),
-        t(Forming, Joining, "this node founded the cluster"),
-        t(
+        transition(Forming, Joining, "this node founded the cluster"),
+        transition(
             Enrolling,
             WaitingForClock,
             "certificate and roster are here, the clock is not trusted",
         ),
-        t(Enrolling, Joining, "certificate and roster are here"),
-        t(WaitingForClock, Joining, "the clocks agree"),
-        t(
+        transition(Enrolling, Joining, "certificate and roster are here"),
+        transition(WaitingForClock, Joining, "the clocks agree"),
+        transition(
             Joining,
             WaitingForClock,
             "the clocks differ, and no row has been copied",
         ),
-        t(
+        transition(
             Joining,
             Ready,
             "every subscription works in both directions",
         ),
-        t(Configuring, Ready, "restarted after it was ready"),
-        t(Configuring, Joining, "restarted while joining"),
-        t(
+        transition(Configuring, Ready, "restarted after it was ready"),
+        transition(Configuring, Joining, "restarted while joining"),
+        transition(
             Ready,
             Resyncing,
             "a member has lost what this node needs next",
         ),
-        t(Resyncing, Joining, "drained and exported"),
-        t(Resyncing, Ready, "it can't be drained now"),
-        t(Ready, Leaving, "leave"),
-        t(Leaving, Left, "drained, edges removed"),
-        t(Quarantined, Discovering, "the operator cleared it"),
-        t(
+        transition(Resyncing, Joining, "drained and exported"),
+        transition(Resyncing, Ready, "it can't be drained now"),
+        transition(Ready, Leaving, "leave"),
+        transition(Leaving, Left, "drained, edges removed"),
+        transition(Quarantined, Discovering, "the operator cleared it"),
+        transition(
             Quarantined,
             Joining,
             "reinit: its data is exported and will be replaced",
@@ -136,12 +136,12 @@ pub const TRANSITIONS: &[Transition] = {
 
 /// The table as a Mermaid state diagram, for ARCHITECTURE.md.
 #[must_use]
-pub fn mermaid() -> String {
+pub fn mermaid_diagram() -> String {
     let mut text = String::from("stateDiagram-v2\n    [*] --> booting\n");
     for transition in TRANSITIONS {
-        let Transition { from, to, because } = transition;
+        let Transition { from, to, reason } = transition;
         text.push_str(&format!(
-            "    {} --> {}: {because}\n",
+            "    {} --> {}: {reason}\n",
             from.label(),
             to.label()
         ));

@@ -160,7 +160,8 @@ pub struct LocalReport {
     /// Progress of the current phase, while there is one.
     pub progress: Option<Progress>,
     /// Why it stands there, in words.
-    pub because: String,
+    #[serde(rename = "because")]
+    pub reason: String,
     /// Since when.
     pub since: Wall,
     /// Can applications write here?
@@ -443,7 +444,8 @@ pub struct TableWaiting {
     /// Names of the nodes that could not be asked.
     pub unknown: BTreeSet<String>,
     /// In words.
-    pub because: String,
+    #[serde(rename = "because")]
+    pub reason: String,
 }
 
 /// Something that is waited for.

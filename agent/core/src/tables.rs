@@ -7,7 +7,7 @@ use crate::ids::NodeId;
 use crate::observed::{Fact, ReplicaTrigger, TableFacts};
 use crate::roster::Roster;
 use crate::status::{Finding, FindingCode, Health, TableWaiting, TablesReport};
-use crate::unreplicated::named;
+use crate::unreplicated::abbreviate_names;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -46,7 +46,7 @@ pub struct TablePlan {
 /// Judges every local table against the catalogues of the other ready members. `changes` are the schema
 /// changes that this node has: a member that has others is not compared yet.
 #[must_use]
-pub fn judge(
+pub fn plan_tables(
     local: &[TableFacts],
     others: &BTreeMap<NodeId, Fact<Catalog>>,
     roster: &Roster,
@@ -59,7 +59,7 @@ pub fn judge(
     };
     let behind = others.keys().filter(other_schema);
     verdict.report.other_schema = behind.map(|node| roster.name_of(*node)).collect();
-    let mut others = settled(others, roster, changes);
+    let mut others = comparable_catalogs(others, roster, changes);
     others.retain(|_, catalog| !catalog.known().is_some_and(|it| it.equals(local)));
     let others = &others;
     for table in local {
@@ -77,10 +77,10 @@ pub fn judge(
                 continue;
             }
         }
-        let waiting = compare(table, others, roster);
+        let waiting = compare_with_members(table, others, roster);
         if table.replicated {
             if !waiting.lacking.is_empty() || !waiting.differing.is_empty() {
-                verdict.findings.push(parted(&waiting));
+                verdict.findings.push(divergence_finding(&waiting));
                 verdict.report.differing.push(table.name.clone());
             }
         } else if waiting.lacking.is_empty()
@@ -115,7 +115,7 @@ fn inserts_only(tables: &[String]) -> Option<Finding> {
 
 /// The catalogues of the other members, but for those that have other schema changes than this node:
 /// there or here some are still to be run.
-fn settled(
+fn comparable_catalogs(
     others: &BTreeMap<NodeId, Fact<Catalog>>,
     roster: &Roster,
     changes: u64,
@@ -136,7 +136,7 @@ fn settled(
 }
 
 /// What the other members say of one table.
-fn compare(
+fn compare_with_members(
     table: &TableFacts,
     others: &BTreeMap<NodeId, Fact<Catalog>>,
     roster: &Roster,
@@ -146,7 +146,7 @@ fn compare(
         lacking: BTreeSet::new(),
         differing: BTreeSet::new(),
         unknown: BTreeSet::new(),
-        because: String::new(),
+        reason: String::new(),
     };
     for (node, catalog) in others {
         let name = roster.name_of(*node);
@@ -161,11 +161,11 @@ fn compare(
             },
         };
     }
-    waiting.because = reason(&waiting);
+    waiting.reason = waiting_reason(&waiting);
     waiting
 }
 
-fn reason(waiting: &TableWaiting) -> String {
+fn waiting_reason(waiting: &TableWaiting) -> String {
     let list = |names: &BTreeSet<String>| names.iter().cloned().collect::<Vec<_>>().join(", ");
     let mut parts = Vec::new();
     if !waiting.lacking.is_empty() {
@@ -212,19 +212,19 @@ fn note_missing_here(
             lacking: BTreeSet::from(["this node".to_owned()]),
             differing: BTreeSet::new(),
             unknown: BTreeSet::new(),
-            because: format!("missing on this node; {} has it", holders.join(", ")),
+            reason: format!("missing on this node; {} has it", holders.join(", ")),
         });
     }
 }
 
-fn parted(waiting: &TableWaiting) -> Finding {
+fn divergence_finding(waiting: &TableWaiting) -> Finding {
     Finding {
         severity: Health::Critical,
         code: FindingCode::TableMismatch.into(),
         text: format!(
             "table {} is replicated, and {}: its rows can't be applied there",
             waiting.table,
-            reason(waiting)
+            waiting_reason(waiting)
         ),
         command: format!(
             "pg_dump --schema-only --table={} # compare, then correct",
@@ -247,7 +247,7 @@ pub fn judge_triggers(triggers: &[ReplicaTrigger]) -> Option<Finding> {
         text: format!(
             "triggers that fire for replicated rows as well: {}. Each node runs them separately, so what they write \
              to a replicated table can differ",
-            named(&names, count, NAMED_MAX)
+            abbreviate_names(&names, count, NAMED_MAX)
         ),
         command: first.command.clone(),
     })
@@ -330,7 +330,7 @@ mod tests {
 
     #[test]
     fn a_table_enters_when_all_have_it_alike() {
-        let verdict = judge(
+        let verdict = plan_tables(
             &[table("public.a", 1)],
             &other(&[("public.a", 1)]),
             &roster(),
@@ -338,7 +338,7 @@ mod tests {
         );
         assert_eq!(verdict.add, ["public.a"]);
         for others in [other(&[]), other(&[("public.a", 2)])] {
-            let verdict = judge(&[table("public.a", 1)], &others, &roster(), 0);
+            let verdict = plan_tables(&[table("public.a", 1)], &others, &roster(), 0);
             assert!(verdict.add.is_empty());
             assert_eq!(verdict.report.waiting.len(), 1);
         }
@@ -348,14 +348,14 @@ mod tests {
     fn an_unknown_catalogue_lets_nothing_in() {
         let node = NodeId(Uuid::from_u128(3));
         let others = BTreeMap::from([(node, Fact::Unknown("no answer".to_owned()))]);
-        let verdict = judge(&[table("public.a", 1)], &others, &roster(), 0);
+        let verdict = plan_tables(&[table("public.a", 1)], &others, &roster(), 0);
         assert!(verdict.add.is_empty());
         assert_eq!(verdict.report.waiting[0].unknown.len(), 1);
     }
 
     #[test]
     fn a_table_missing_here_is_named() {
-        let verdict = judge(&[], &other(&[("public.b", 1)]), &roster(), 0);
+        let verdict = plan_tables(&[], &other(&[("public.b", 1)]), &roster(), 0);
         assert_eq!(verdict.report.waiting[0].table, "public.b");
     }
 
@@ -367,9 +367,9 @@ mod tests {
             ..table("public.a", 1)
         };
         let others = other(&[("public.a", 1)]);
-        let verdict = judge(&[keyless(false)], &others, &roster(), 0);
+        let verdict = plan_tables(&[keyless(false)], &others, &roster(), 0);
         assert_eq!(verdict.add, ["public.a"]);
-        let verdict = judge(&[keyless(true)], &others, &roster(), 0);
+        let verdict = plan_tables(&[keyless(true)], &others, &roster(), 0);
         assert_eq!(verdict.report.insert_only, ["public.a"]);
         assert!(verdict.report.replicated.is_empty());
     }
@@ -406,7 +406,7 @@ mod tests {
             }],
             ..table("public.a", 1)
         };
-        let verdict = judge(&[collides], &other(&[("public.a", 1)]), &roster(), 0);
+        let verdict = plan_tables(&[collides], &other(&[("public.a", 1)]), &roster(), 0);
         assert_eq!(verdict.findings[0].code, "plain_sequence");
         assert_eq!(verdict.findings[0].severity, Health::Critical);
     }

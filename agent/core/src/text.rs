@@ -2,7 +2,7 @@
 
 /// A number with the words that agree with it: `counted(1, "row differs", "rows differ")`.
 #[must_use]
-pub fn counted<N>(count: N, singular: &str, plural: &str) -> String
+pub fn count_noun<N>(count: N, singular: &str, plural: &str) -> String
 where
     N: std::fmt::Display + PartialEq + From<u8>,
 {
@@ -16,11 +16,11 @@ where
 
 #[cfg(test)]
 mod tests {
-    use super::counted;
+    use super::count_noun;
 
     #[test]
     fn only_one_is_singular() {
-        let rows = [0, 1, 2, 11].map(|count: u64| counted(count, "row differs", "rows differ"));
+        let rows = [0, 1, 2, 11].map(|count: u64| count_noun(count, "row differs", "rows differ"));
         assert_eq!(
             rows,
             [

@@ -191,7 +191,7 @@ impl Unreplicated {
     /// "2 unlogged tables: public.a, public.b"
     #[must_use]
     pub fn in_words(&self, shown_max: usize) -> String {
-        let names = named(&self.names, self.count, shown_max);
+        let names = abbreviate_names(&self.names, self.count, shown_max);
         let colon = if names.is_empty() { "" } else { ": " };
         format!("{}{colon}{names}", self.kind.counted(self.count))
     }
@@ -199,7 +199,7 @@ impl Unreplicated {
 
 /// "public.a, public.b and 12 more", of so many in all; nothing where they have no names.
 #[must_use]
-pub fn named(names: &[String], count: u64, shown_max: usize) -> String {
+pub fn abbreviate_names(names: &[String], count: u64, shown_max: usize) -> String {
     let shown: Vec<&str> = names.iter().take(shown_max).map(String::as_str).collect();
     let more = count.saturating_sub(u64::try_from(shown.len()).unwrap_or(u64::MAX));
     match (shown.is_empty(), more) {
@@ -226,10 +226,10 @@ mod tests {
     #[test]
     fn of_many_only_some_are_named() {
         let names = ["a", "b", "c"].map(str::to_owned);
-        assert_eq!(named(&names, 3, 3), "a, b, c");
-        assert_eq!(named(&names, 3, 2), "a, b and 1 more");
-        assert_eq!(named(&names, 40, 3), "a, b, c and 37 more");
-        assert_eq!(named(&[], 40, 3), "");
+        assert_eq!(abbreviate_names(&names, 3, 3), "a, b, c");
+        assert_eq!(abbreviate_names(&names, 3, 2), "a, b and 1 more");
+        assert_eq!(abbreviate_names(&names, 40, 3), "a, b, c and 37 more");
+        assert_eq!(abbreviate_names(&[], 40, 3), "");
         let objects = UnreplicatedKind::LargeObject;
         assert_eq!(objects.counted(1_001), "more than 1000 large objects");
         assert_eq!(objects.counted(1), "1 large object");

@@ -3,7 +3,7 @@
 //!
 //! Must not know how they are found.
 
-use crate::unreplicated::named;
+use crate::unreplicated::abbreviate_names;
 
 /// How many are named; the command's output shows the next ones when these are corrected.
 const NAMED_MAX: usize = 3;
@@ -15,7 +15,7 @@ pub const REMEDY: &str = "pgaa-agent node restart where the server module is out
 
 /// The places in one sentence; `None` where there are none.
 #[must_use]
-pub fn summary(places: &[String]) -> Option<String> {
+pub fn summarize_untrusted(places: &[String]) -> Option<String> {
     let count = u64::try_from(places.len()).unwrap_or(u64::MAX);
-    (!places.is_empty()).then(|| named(places, count, NAMED_MAX))
+    (!places.is_empty()).then(|| abbreviate_names(places, count, NAMED_MAX))
 }

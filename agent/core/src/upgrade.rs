@@ -36,7 +36,7 @@ pub fn witness_obstacle(roster: &Roster, me: NodeId) -> Option<String> {
 
 /// The other members that are not known to have this migration.
 #[must_use]
-pub fn outdated(roster: &Roster, me: NodeId, format: u32) -> Vec<String> {
+pub fn outdated_members(roster: &Roster, me: NodeId, format: u32) -> Vec<String> {
     let lacks = |member: &NodeId| {
         let record = roster.records.get(member);
         *member != me && record.is_none_or(|record| record.versions.schema < format)
@@ -57,13 +57,14 @@ pub fn can_finish(inputs: &Inputs<'_>) -> bool {
         .roster
         .filter(|_| inputs.lifecycle.stage != Stage::Left);
     is_awaited(inputs)
-        && members.is_none_or(|roster| outdated(roster, inputs.me, SHARED_FORMAT).is_empty())
+        && members
+            .is_none_or(|roster| outdated_members(roster, inputs.me, SHARED_FORMAT).is_empty())
 }
 
 /// Names the members that this node waits for.
 #[must_use]
-pub fn finding(inputs: &Inputs<'_>) -> Option<Finding> {
-    let names = outdated(
+pub fn upgrade_finding(inputs: &Inputs<'_>) -> Option<Finding> {
+    let names = outdated_members(
         inputs.roster.filter(|_| is_awaited(inputs))?,
         inputs.me,
         SHARED_FORMAT,

@@ -8,7 +8,7 @@ use super::session::connect;
 use super::terminal::{page, print};
 use crate::clock::Clocks;
 use clap::Args;
-use pgaa_core::conflicts::report::{ConflictReport, Query};
+use pgaa_core::conflicts::report::{ConflictQuery, ConflictReport};
 use pgaa_core::time::Wall;
 use std::time::Duration;
 
@@ -39,7 +39,7 @@ pub async fn conflicts(global: &Global, arguments: ConflictsArgs) -> Result<Exit
             return Err(CommandFailure::new(Exit::Usage, text));
         }
     };
-    let query = Query {
+    let query = ConflictQuery {
         since: Wall(Clocks::start().wall().0.saturating_sub(since)),
         table: arguments.table,
         pair,

@@ -139,7 +139,7 @@ fn reached(goal: Goal, report: &StatusReport) -> Result<(), String> {
             .waiting_on
             .first()
             .map(|w| format!("; waiting on {}", w.text));
-        let (state, because) = (node.state.label(), &node.because);
+        let (state, because) = (node.state.label(), &node.reason);
         format!(
             "this node is {state}: {because}{}",
             waiting.unwrap_or_default()

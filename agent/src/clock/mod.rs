@@ -16,7 +16,7 @@ use log::debug;
 use nix::time::{ClockId, clock_gettime};
 use pgaa_core::clock::jump::Ticks;
 use pgaa_core::clock::pair::Instants;
-use pgaa_core::clock::{ClockReading, SourceReport, judge};
+use pgaa_core::clock::{ClockReading, SourceReport, evaluate_report};
 use pgaa_core::time::{Mono, Now, Wall};
 use std::io;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -162,7 +162,7 @@ fn next_multiple(passed: Duration, period: Duration) -> Duration {
 /// daemons where they run, and the kernel at last.
 pub async fn sample(settings: &ClockSettings, error_us_max: u64, now: Wall) -> ClockReading {
     match ask(settings, now).await {
-        Ok(report) => judge(&report, error_us_max),
+        Ok(report) => evaluate_report(&report, error_us_max),
         Err(error) => {
             debug!("the kernel doesn't report the state of the clock: {error}");
             ClockReading::default()

@@ -7,7 +7,7 @@ use super::{Act, ActOutcome, READERS_GROUP};
 use crate::events::Event;
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
-use pgaa_core::conflicts::report::Query;
+use pgaa_core::conflicts::report::ConflictQuery;
 use pgaa_core::verify::{ComparisonRequest, RepairMode};
 use pgaa_proto::v1 as wire;
 use pgaa_proto::v1::control_client::ControlClient;
@@ -238,7 +238,7 @@ impl Client {
     }
 
     /// The conflicts that this agent's node has met.
-    pub async fn conflicts(&mut self, query: Query) -> Result<String, ClientError> {
+    pub async fn conflicts(&mut self, query: ConflictQuery) -> Result<String, ClientError> {
         let pair = query.pair.map(|(one, other)| vec![one, other]);
         let asked = self.inner.conflicts(wire::ConflictsRequest {
             since_ms: query.since.0,

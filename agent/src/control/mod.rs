@@ -17,7 +17,7 @@ pub use server::serve;
 
 use crate::events::Events;
 use pgaa_core::backup::BackupKind;
-use pgaa_core::conflicts::report::{self as conflicts, Query};
+use pgaa_core::conflicts::report::{self as conflicts, ConflictQuery};
 use pgaa_core::ids::{BadId, NodeId};
 use pgaa_core::status::StatusReport;
 use pgaa_core::verify::{ComparisonRequest, ComparisonUpdate};
@@ -47,7 +47,7 @@ pub trait ControlHost: Send + Sync + 'static {
     fn verify(&self, wish: ComparisonRequest) -> anyhow::Result<mpsc::Receiver<ComparisonUpdate>>;
 
     /// The conflicts that this node has met, or why they can't be told.
-    async fn conflicts(&self, query: Query) -> anyhow::Result<conflicts::ConflictReport>;
+    async fn conflicts(&self, query: ConflictQuery) -> anyhow::Result<conflicts::ConflictReport>;
 }
 
 /// A CA with its key, in PEM. Its `Debug` shows nothing.

@@ -7,7 +7,7 @@ use crate::durable;
 use crate::events::{Event, Events};
 use log::{debug, warn};
 use nix::unistd::Uid;
-use pgaa_core::conflicts::report::Query;
+use pgaa_core::conflicts::report::ConflictQuery;
 use pgaa_core::status::StatusReport;
 use pgaa_core::time::Wall;
 use pgaa_core::verify::{ComparisonRequest, ComparisonUpdate, RepairMode};
@@ -246,7 +246,7 @@ impl Control for Service {
             [one, other] => Some((one.clone(), other.clone())),
             _ => return Err(Status::invalid_argument("a pair is two nodes")),
         };
-        let query = Query {
+        let query = ConflictQuery {
             since: Wall(since_ms),
             table: Some(table).filter(|table| !table.is_empty()),
             pair,

@@ -33,7 +33,7 @@ impl ControlHost for Host {
         ActOutcome::done("noted").with_json(serde_json::json!({"noted": true}))
     }
 
-    async fn conflicts(&self, query: Query) -> anyhow::Result<conflicts::ConflictReport> {
+    async fn conflicts(&self, query: ConflictQuery) -> anyhow::Result<conflicts::ConflictReport> {
         let pair = query.pair.unwrap_or_default();
         anyhow::bail!("{:?} {pair:?} {}", query.table, query.limit)
     }
@@ -191,13 +191,16 @@ async fn every_act_arrives_as_it_was_sent() {
 async fn conflicts_are_told_to_who_may_see_rows() {
     let agent = agent().await;
     let mut reader = connect(agent.paths.read_socket()).await;
-    let refused = reader.conflicts(Query::default()).await.unwrap_err();
+    let refused = reader
+        .conflicts(ConflictQuery::default())
+        .await
+        .unwrap_err();
     assert!(
         matches!(refused, ClientError::Permission { .. }),
         "{refused:?}"
     );
     let mut client = connect(agent.paths.agent_socket()).await;
-    let query = Query {
+    let query = ConflictQuery {
         since: Wall(5),
         table: Some("t".to_owned()),
         pair: Some(("a".to_owned(), "b".to_owned())),

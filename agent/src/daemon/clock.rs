@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use pgaa_core::clock::ClockView;
 use pgaa_core::clock::distrust::{Distrust, Pair, TrustChange};
 use pgaa_core::clock::jump::{ClockJump, JumpDetector};
-use pgaa_core::clock::verdict::Settling;
+use pgaa_core::clock::verdict::VerdictHysteresis;
 use pgaa_core::ids::NodeId;
 use pgaa_core::plan::Inputs;
 use std::collections::BTreeSet;
@@ -40,11 +40,11 @@ const WAITING_PERIOD: Duration = Duration::from_secs(1);
 const UNMEASURED_PERIOD: Duration = Duration::from_millis(50);
 
 /// Between two looks for a step or a pause; together with the loop, which wakes anyway.
-const LOOK_PERIOD: Duration = Duration::from_secs(1);
+const POLL_PERIOD: Duration = Duration::from_secs(1);
 
 /// What is known of the clock now.
 #[must_use]
-pub fn view(node: &ClockContext) -> ClockView {
+pub fn current_view(node: &ClockContext) -> ClockView {
     ClockView {
         local: *node.skew.reading(),
         ..node.skew.pairs.read(node.clocks.instants())
@@ -53,7 +53,7 @@ pub fn view(node: &ClockContext) -> ClockView {
 
 /// Asks the own source.
 pub async fn watch_source(node: Arc<ClockContext>) {
-    let mut settling = Settling::default();
+    let mut settling = VerdictHysteresis::default();
     let error_us_max = node.settings.policy.clock.error_us_max();
     loop {
         let now = node.clocks.wall();
@@ -66,7 +66,7 @@ pub async fn watch_source(node: Arc<ClockContext>) {
 
 /// Measures the others, at a steady pace, and sooner while the plan waits for it. Nobody waits for
 /// another's answer, and nobody is asked twice at once.
-pub async fn measure(node: Arc<ClockContext>) {
+pub async fn measure_peers(node: Arc<ClockContext>) {
     let mut last = node.clocks.mono();
     let mut bursts = Bursts::default();
     loop {
@@ -81,7 +81,7 @@ pub async fn measure(node: Arc<ClockContext>) {
             .retain(&others.iter().map(|(other, _)| *other).collect());
         for other in others {
             if everybody || !node.skew.pairs.knows(other.0) {
-                bursts.begin(other.0, burst(Arc::clone(&node), other, wanted));
+                bursts.begin(other.0, measure_burst(Arc::clone(&node), other, wanted));
             }
         }
         if everybody {
@@ -99,7 +99,7 @@ struct Bursts {
     running: JoinSet<()>,
     /// With whom.
     with: Arc<Mutex<BTreeSet<NodeId>>>,
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
 }
 
 impl Default for Bursts {
@@ -107,7 +107,7 @@ impl Default for Bursts {
         Bursts {
             running: JoinSet::new(),
             with: Arc::default(),
-            places: Arc::new(Semaphore::new(BURSTS_MAX)),
+            permits: Arc::new(Semaphore::new(BURSTS_MAX)),
         }
     }
 }
@@ -119,12 +119,12 @@ impl Bursts {
         if !self.with.lock().insert(other) {
             return;
         }
-        let (with, places) = (Arc::clone(&self.with), Arc::clone(&self.places));
+        let (with, places) = (Arc::clone(&self.with), Arc::clone(&self.permits));
         self.running.spawn(async move {
             // The semaphore is never closed.
-            let place = places.acquire().await;
+            let permit = places.acquire().await;
             burst.await;
-            drop(place);
+            drop(permit);
             with.lock().remove(&other);
         });
     }
@@ -132,7 +132,11 @@ impl Bursts {
 
 /// Measures one. When the plan waits for it the loop is woken: whom it still lacks is another's
 /// question.
-async fn burst(node: Arc<ClockContext>, (other, address): (NodeId, SocketAddr), wanted: bool) {
+async fn measure_burst(
+    node: Arc<ClockContext>,
+    (other, address): (NodeId, SocketAddr),
+    wanted: bool,
+) {
     for _ in 0..BURST {
         match node.peers.measure_clock(other, address).await {
             Ok(times) => node.skew.pairs.take(other, &times),
@@ -149,16 +153,16 @@ async fn burst(node: Arc<ClockContext>, (other, address): (NodeId, SocketAddr), 
 
 /// Looks for steps and pauses.
 pub async fn watch_jumps(node: Arc<ClockContext>) {
-    let mut looks = JumpDetector::default();
+    let mut detector = JumpDetector::default();
     loop {
-        for jump in looks.note(node.clocks.ticks(), LOOK_PERIOD) {
-            note(&node, jump);
+        for jump in detector.detect(node.clocks.ticks(), POLL_PERIOD) {
+            report_jump(&node, jump);
         }
-        node.clocks.pulse(LOOK_PERIOD).await;
+        node.clocks.pulse(POLL_PERIOD).await;
     }
 }
 
-fn note(node: &ClockContext, jump: ClockJump) {
+fn report_jump(node: &ClockContext, jump: ClockJump) {
     let (kind, text) = match jump {
         ClockJump::Stepped(us) => {
             let way = if us < 0 { "back" } else { "forward" };
@@ -182,7 +186,7 @@ fn note(node: &ClockContext, jump: ClockJump) {
             ),
         ),
     };
-    node.event(kind, text);
+    node.record_event(kind, text);
     match jump {
         // The raw clock goes on through a step.
         ClockJump::Stepped(_) => {}
@@ -194,8 +198,8 @@ fn note(node: &ClockContext, jump: ClockJump) {
 
 /// Notes which clocks are too far apart, durably, and tells of it once.
 pub fn note_distrust(node: &ClockContext, distrust: &mut Distrust, inputs: &Inputs<'_>) {
-    let seen = pgaa_core::plan::clock::pairs(inputs);
-    let changes = distrust.note(&seen, node.clocks.wall());
+    let seen = pgaa_core::plan::clock::pair_offsets(inputs);
+    let changes = distrust.note_offsets(&seen, node.clocks.wall());
     if changes.is_empty() {
         return;
     }
@@ -204,12 +208,12 @@ pub fn note_distrust(node: &ClockContext, distrust: &mut Distrust, inputs: &Inpu
     }
     node.skew.set_distrust(Arc::new(distrust.clone()));
     for change in changes {
-        let (kind, text) = tell(inputs, change);
-        node.event(kind, text);
+        let (kind, text) = trust_event(inputs, change);
+        node.record_event(kind, text);
     }
 }
 
-fn tell(inputs: &Inputs<'_>, change: TrustChange) -> (EventKind, String) {
+fn trust_event(inputs: &Inputs<'_>, change: TrustChange) -> (EventKind, String) {
     let name = |node: NodeId| {
         inputs
             .roster
@@ -243,7 +247,7 @@ mod tests {
         NodeId(Uuid::from_u128(number as u128 + 1))
     }
 
-    async fn told(of: NodeId, told: UnboundedSender<NodeId>) {
+    async fn reported(of: NodeId, told: UnboundedSender<NodeId>) {
         told.send(of).unwrap();
     }
 
@@ -259,12 +263,12 @@ mod tests {
         let (tell, mut hear) = unbounded_channel();
         bursts.begin(node(0), std::future::pending());
         for _ in 0..3 {
-            bursts.begin(node(1), told(node(1), tell.clone()));
+            bursts.begin(node(1), reported(node(1), tell.clone()));
             assert_eq!(next(&mut hear).await, Some(node(1)));
             // Its place is free again once the task has gone on.
             tokio::task::yield_now().await;
         }
-        bursts.begin(node(0), told(node(0), tell));
+        bursts.begin(node(0), reported(node(0), tell));
         assert_eq!(next(&mut hear).await, None, "it was asked twice at once");
     }
 
@@ -277,7 +281,7 @@ mod tests {
         for number in 1..BURSTS_MAX {
             bursts.begin(node(number), std::future::pending());
         }
-        bursts.begin(node(99), told(node(99), tell));
+        bursts.begin(node(99), reported(node(99), tell));
         assert_eq!(next(&mut hear).await, None, "there was a place too many");
         release.send(()).unwrap();
         assert_eq!(next(&mut hear).await, Some(node(99)));

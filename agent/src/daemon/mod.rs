@@ -70,7 +70,7 @@ pub fn run(
             .build()?;
         let config = LiveConfig::new(sources.clone(), Arc::clone(&current), refused.take());
         let agent = match (
-            runtime.block_on(start(config, &process, systemd)),
+            runtime.block_on(start_agent(config, &process, systemd)),
             earlier.take(),
         ) {
             (Ok(agent), _) => agent,
@@ -102,7 +102,7 @@ struct Agent {
     stop: watch::Sender<bool>,
 }
 
-async fn start(
+async fn start_agent(
     config: LiveConfig,
     process: &Arc<Process>,
     systemd: &Systemd,
@@ -117,9 +117,9 @@ async fn start(
         node.id(),
         node.identity.generation()
     );
-    node.event(EventKind::Started, start);
+    node.record_event(EventKind::Started, start);
     let (stop, stopped) = watch::channel(false);
-    let tasks = spawn(&node, process, systemd, &stopped).await?;
+    let tasks = spawn_tasks(&node, process, systemd, &stopped).await?;
     Ok(Agent { node, tasks, stop })
 }
 
@@ -174,7 +174,7 @@ impl Agent {
 type Tasks = JoinSet<(&'static str, anyhow::Result<()>)>;
 
 /// Starts every task.
-async fn spawn(
+async fn spawn_tasks(
     node: &Arc<DaemonContext>,
     process: &Arc<Process>,
     systemd: &Systemd,
@@ -234,22 +234,22 @@ async fn spawn(
         });
     }
     let hangup = Arc::clone(&process.hangup);
-    endless(
+    spawn_endless(
         &mut tasks,
         "config",
         config::run(Arc::clone(&node.for_config), hangup),
     );
     let reconciler = Reconciler::new(Arc::clone(node), systemd.clone());
-    endless(&mut tasks, "loop", reconciler.run());
+    spawn_endless(&mut tasks, "loop", reconciler.run());
     spawn_workers(&mut tasks, node);
-    spawn_speakers(&mut tasks, node);
+    spawn_member_tasks(&mut tasks, node);
     Ok(tasks)
 }
 
 type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// A task that has only this share of the state.
-fn with<S, F>(share: &Arc<S>, run: impl FnOnce(Arc<S>) -> F) -> Task
+fn task_with<S, F>(share: &Arc<S>, run: impl FnOnce(Arc<S>) -> F) -> Task
 where
     F: Future<Output = ()> + Send + 'static,
 {
@@ -262,96 +262,111 @@ fn spawn_workers(tasks: &mut Tasks, node: &DaemonContext) {
         std::future::pending().await
     };
     for (name, task) in [
-        ("clock", with(&node.for_clock, clock::watch_source)),
-        ("jumps", with(&node.for_clock, clock::watch_jumps)),
-        ("conflicts", with(&node.for_conflicts, conflicts::run)),
-        ("stuck", with(&node.for_conflicts, conflicts::settle)),
+        ("clock", task_with(&node.for_clock, clock::watch_source)),
+        ("jumps", task_with(&node.for_clock, clock::watch_jumps)),
+        ("conflicts", task_with(&node.for_conflicts, conflicts::run)),
+        ("stuck", task_with(&node.for_conflicts, conflicts::settle)),
         (
             "decisions",
-            with(&node.for_conflicts, conflicts::decide_all),
+            task_with(&node.for_conflicts, conflicts::decide_all),
         ),
-        ("expiry", with(&node.for_conflicts, conflicts::expiry::run)),
-        ("links", with(&node.for_health, health::links::run)),
-        ("stalls", with(&node.for_health, health::stalls::run)),
+        (
+            "expiry",
+            task_with(&node.for_conflicts, conflicts::expiry::run),
+        ),
+        ("links", task_with(&node.for_health, health::links::run)),
+        ("stalls", task_with(&node.for_health, health::stalls::run)),
         (
             "transactions",
-            with(&node.for_health, health::watch_transactions),
+            task_with(&node.for_health, health::watch_transactions),
         ),
-        ("roster", with(&node.agent, roster::keep_roster)),
+        ("roster", task_with(&node.agent, roster::keep_roster)),
         (
             "certificate",
-            with(&node.agent, certificates::reload_certificates),
+            task_with(&node.agent, certificates::reload_certificates),
         ),
-        ("proof", with(&node.for_backup, backup::proof::run)),
-        ("answers", with(&node.for_failover, pings::request_all)),
-        ("durability", with(&node.for_failover, durability::run)),
-        ("flow", with(&node.for_failover, failover::flow::run)),
-        ("leases", with(&node.for_join, join::lease::expire_leases)),
+        ("proof", task_with(&node.for_backup, backup::proof::run)),
+        ("answers", task_with(&node.for_failover, pings::request_all)),
+        ("durability", task_with(&node.for_failover, durability::run)),
+        ("flow", task_with(&node.for_failover, failover::flow::run)),
+        (
+            "leases",
+            task_with(&node.for_join, join::lease::expire_leases),
+        ),
         (
             "replaced",
-            with(&node.for_join, join::replacement::export_when_replaced),
+            task_with(&node.for_join, join::replacement::export_when_replaced),
         ),
-        ("vouch", with(&node.for_cluster, clones::prove_unique)),
-        ("address", with(&node.agent, watch_address)),
+        ("vouch", task_with(&node.for_cluster, clones::prove_unique)),
+        ("address", task_with(&node.agent, watch_address)),
     ] {
-        if runs(node, name) {
-            endless(tasks, name, task);
+        if runs_here(node, name) {
+            spawn_endless(tasks, name, task);
         }
     }
 }
 
 /// What speaks in this node's name: not before a member has vouched for it.
-fn spawn_speakers(tasks: &mut Tasks, node: &DaemonContext) {
+fn spawn_member_tasks(tasks: &mut Tasks, node: &DaemonContext) {
     let (hints, hinted) = mpsc::channel::<NodeId>(HINTS_MAX);
     let (agent, for_cluster) = (&node.agent, &node.for_cluster);
     let (for_rows, for_schema) = (&node.for_rows, &node.for_schema);
     for (name, task) in [
         (
             "exchange",
-            with(for_cluster, |it| exchange::run(it, hinted)),
+            task_with(for_cluster, |it| exchange::run(it, hinted)),
         ),
-        ("gossip", with(for_cluster, |it| gossip::run(it, hints))),
+        (
+            "gossip",
+            task_with(for_cluster, |it| gossip::run(it, hints)),
+        ),
         (
             "heartbeat",
-            with(agent, cluster::heartbeat::write_heartbeats),
+            task_with(agent, cluster::heartbeat::write_heartbeats),
         ),
-        ("compaction", with(agent, cluster::heartbeat::compact_table)),
-        ("clocks", with(&node.for_clock, clock::measure)),
-        ("trust", with(for_cluster, certificates::keep_trust)),
-        ("keys", with(for_cluster, keys::run)),
-        ("rotation", with(for_cluster, rotation::run)),
+        (
+            "compaction",
+            task_with(agent, cluster::heartbeat::compact_table),
+        ),
+        ("clocks", task_with(&node.for_clock, clock::measure_peers)),
+        ("trust", task_with(for_cluster, certificates::keep_trust)),
+        ("keys", task_with(for_cluster, keys::run)),
+        ("rotation", task_with(for_cluster, rotation::run)),
         (
             "membership",
-            with(for_cluster, membership::finish_abandoned),
+            task_with(for_cluster, membership::finish_abandoned),
         ),
-        ("home", with(&node.for_failover, failover::lease::run)),
+        ("home", task_with(&node.for_failover, failover::lease::run)),
         (
             "admission",
-            with(&node.for_failover, failover::admission::run),
+            task_with(&node.for_failover, failover::admission::run),
         ),
-        ("jobs", with(&node.for_failover, failover::jobs::run)),
-        ("join", with(&node.for_join, join::run)),
-        ("rows", with(for_rows, check::run)),
-        ("keyless", with(for_rows, keyless::run)),
-        ("merge states", with(for_rows, merge_states::run)),
-        ("incidents", with(for_rows, incidents::run)),
-        ("schema lease", with(for_schema, schema::lease::run)),
-        ("schema jobs", with(for_schema, schema::run_jobs)),
-        ("discarded", with(for_schema, schema::failed_statement::run)),
-        ("schema locks", with(for_schema, schema::locks::run)),
-        ("backup", with(&node.for_backup, backup::run)),
-        ("founding", with(for_cluster, founding::run)),
-        ("restore", with(for_cluster, cluster::restore::run)),
+        ("jobs", task_with(&node.for_failover, failover::jobs::run)),
+        ("join", task_with(&node.for_join, join::run)),
+        ("rows", task_with(for_rows, check::run)),
+        ("keyless", task_with(for_rows, keyless::run)),
+        ("merge states", task_with(for_rows, merge_states::run)),
+        ("incidents", task_with(for_rows, incidents::run)),
+        ("schema lease", task_with(for_schema, schema::lease::run)),
+        ("schema jobs", task_with(for_schema, schema::run_jobs)),
+        (
+            "discarded",
+            task_with(for_schema, schema::failed_statement::run),
+        ),
+        ("schema locks", task_with(for_schema, schema::locks::run)),
+        ("backup", task_with(&node.for_backup, backup::run)),
+        ("founding", task_with(for_cluster, founding::run)),
+        ("restore", task_with(for_cluster, cluster::restore::run)),
     ] {
         let vouched = clones::while_vouched(Arc::clone(for_cluster), task);
-        if runs(node, name) {
-            endless(tasks, name, vouched);
+        if runs_here(node, name) {
+            spawn_endless(tasks, name, vouched);
         }
     }
 }
 
 /// A witness runs only the tasks that need no server.
-fn runs(node: &DaemonContext, task: &str) -> bool {
+fn runs_here(node: &DaemonContext, task: &str) -> bool {
     const OF_A_WITNESS: [&str; 14] = [
         "address",
         "answers",
@@ -376,7 +391,11 @@ async fn stop_rings(mut stopped: watch::Receiver<bool>) {
     let _ = stopped.wait_for(|stop| *stop).await;
 }
 
-fn endless(tasks: &mut Tasks, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
+fn spawn_endless(
+    tasks: &mut Tasks,
+    name: &'static str,
+    task: impl Future<Output = ()> + Send + 'static,
+) {
     tasks.spawn(async move {
         task.await;
         (name, Ok(()))

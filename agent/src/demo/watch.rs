@@ -280,7 +280,7 @@ fn obstacle(answer: &Result<StatusReport, String>) -> String {
                 .iter()
                 .map(|waiting| waiting.text.as_str())
                 .collect();
-            let state = format!("{}: {}", report.node.state.label(), report.node.because);
+            let state = format!("{}: {}", report.node.state.label(), report.node.reason);
             match waiting.is_empty() {
                 true => format!("{state};"),
                 false => format!("{state}, waiting on {};", waiting.join("; ")),

@@ -419,7 +419,8 @@ impl Observer {
         let version = facts.activity.map(|activity| (activity, migrated));
         let is_current = |known: &CatalogFacts| {
             let is_due = |shortest| {
-                now.since(known.read_at) >= sweep::period(shortest, known.structure.tables.len())
+                now.since(known.read_at)
+                    >= sweep::sweep_period(shortest, known.structure.tables.len())
             };
             let is_unchanged =
                 facts.catalog_changes.is_some() && known.catalog_changes == facts.catalog_changes;
@@ -465,7 +466,8 @@ impl Observer {
             .map_or(0, |slow| slow.catalog.structure.tables.len());
         let known = watch.untrusted_code.take().filter(|(read_at, before, _)| {
             let is_unchanged = changes.is_some() && changes == *before;
-            now.since(*read_at) < sweep::period(REREAD_CODE, if is_unchanged { tables } else { 0 })
+            now.since(*read_at)
+                < sweep::sweep_period(REREAD_CODE, if is_unchanged { tables } else { 0 })
         });
         let known = match known {
             Some(known) => known,
@@ -539,7 +541,7 @@ async fn slots(session: &Session) -> Result<BTreeMap<String, SlotFacts>, SqlErro
             retained_bytes: column::<i64>(sql.name, row, 3)?.unsigned_abs(),
             confirmed: lsn(column(sql.name, row, 4)?),
             sender: column(sql.name, row, 5)?,
-            made_anew: false,
+            recreated: false,
         };
         Ok((column(sql.name, row, 0)?, facts))
     };

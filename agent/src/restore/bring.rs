@@ -16,7 +16,7 @@ use jiff::tz::TimeZone;
 use nix::sys::statvfs::statvfs;
 use pgaa_core::backup::Stanza;
 use pgaa_core::backup::reach::is_archived;
-use pgaa_core::guard::in_words as size_in_words;
+use pgaa_core::guard::format_size as size_in_words;
 use pgaa_core::restore::{RestoreSpace, Target};
 use pgaa_core::time::Mono;
 use std::fs;

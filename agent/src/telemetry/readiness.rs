@@ -22,7 +22,7 @@ pub fn refusal(report: &StatusReport, age: Duration, lag_max: Option<Duration>) 
     let serves = node.state == NodeState::Ready && node.gate_open && node.postgres_error.is_none();
     let state = node.state.label();
     if !serves {
-        let because = node.postgres_error.as_ref().unwrap_or(&node.because);
+        let because = node.postgres_error.as_ref().unwrap_or(&node.reason);
         return Some(format!("{state}: {because}"));
     }
     if let Some(withheld) = &node.withheld {

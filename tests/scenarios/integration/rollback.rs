@@ -210,9 +210,9 @@ fn is_apart(node: &Node) -> Result<()> {
         status.node.state == NodeState::Quarantined && !status.node.gate_open,
         "it is {:?}: {}",
         status.node.state,
-        status.node.because
+        status.node.reason
     );
-    let because = &status.node.because;
+    let because = &status.node.reason;
     ensure!(because.contains("rolled back"), "{because}");
     ensure!(
         status.findings.iter().all(|f| !f.command.is_empty()),

@@ -226,7 +226,7 @@ fn for_an_open_migration(cluster: &Cluster, [author, other, _]: [&Node; 3]) -> R
             ensure!(
                 report.node.state == NodeState::Ready && report.node.postgres_error.is_none(),
                 "{:?} {:?}",
-                report.node.because,
+                report.node.reason,
                 report.node.postgres_error
             );
         }

@@ -3,15 +3,15 @@
 use super::copy::Checkpoint;
 use super::world::{Event, World};
 use pgaa_core::action::Action;
-use pgaa_core::births::Births;
-use pgaa_core::check::check;
+use pgaa_core::births::SlotIdentities;
+use pgaa_core::check::check_plan;
 use pgaa_core::clock::ClockView;
 use pgaa_core::ids::{KeyPrint, Name, NodeId};
 use pgaa_core::join::{Forward, Lease};
 use pgaa_core::lifecycle::{Lifecycle, Stage};
 use pgaa_core::memory::Memory;
 use pgaa_core::observed::{Fact, Link, Observed, Reach};
-use pgaa_core::plan::{Inputs, Plan, plan};
+use pgaa_core::plan::{Inputs, Plan, make_plan};
 use pgaa_core::policy::{ConflictResolution, FoundingSet, Policy};
 use pgaa_core::publish::{PublishedFacts, Publisher};
 use pgaa_core::reconcile::{self, IDLE_INTERVAL, PlanOutcome, RecordUpdate};
@@ -62,7 +62,7 @@ pub struct Agent {
     /// Until when a schema lease that it has granted is in force, ms.
     pub schema_lease_until: u64,
     pub checkpoint: Option<Checkpoint>,
-    pub births: Births,
+    pub births: SlotIdentities,
     pub memory: Memory,
     /// Since when members have not answered its requests for a lease, ms.
     pub silent_since: BTreeMap<NodeId, u64>,
@@ -297,8 +297,8 @@ impl World {
             catalogs: &catalogs,
             dsns: &dsns,
         };
-        let made = plan(&inputs);
-        if let Err(flaw) = check(&made, &inputs) {
+        let made = make_plan(&inputs);
+        if let Err(flaw) = check_plan(&made, &inputs) {
             self.accuse(format!("{node}: {flaw}"));
         }
         if let Some(update) = self.record_update(node, &inputs) {
@@ -443,7 +443,7 @@ impl World {
                 self.cast_off(node, number(self, subscriber));
             }
             Action::OpenGate => self.nodes[node].server.gate_open = true,
-            Action::ShutGate => self.nodes[node].server.gate_open = false,
+            Action::CloseGate => self.nodes[node].server.gate_open = false,
             Action::DeclareReady => self.declare_ready(node),
             Action::StartJoin | Action::StartResync => self.start_join(node, action),
             Action::CommitJoin => self.nodes[node].agent.linked = true,

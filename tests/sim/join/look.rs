@@ -3,7 +3,7 @@
 use super::agent::address;
 use super::postgres::{Slot, Subscription, Worker};
 use super::world::{Node, World};
-use pgaa_core::births::Birth;
+use pgaa_core::births::FileIdentity;
 use pgaa_core::ids::{Lsn, NodeId, pglogical_node_name};
 use pgaa_core::join::Forward;
 use pgaa_core::observed::{
@@ -74,11 +74,14 @@ impl World {
     /// The slots that somebody has dropped and made anew, as the agent tells it.
     pub fn recreated_slots(&mut self, node: usize) -> BTreeSet<String> {
         let slots = self.nodes[node].server.slots.iter();
-        let born = |born_ns| Birth { born_ns };
+        let born = |born_ns| FileIdentity { born_ns };
         let seen = slots
             .map(|(subscriber, slot)| (self.slots[*subscriber][node].clone(), born(slot.born)))
             .collect();
-        self.nodes[node].agent.births.compare(born(0), &seen)
+        self.nodes[node]
+            .agent
+            .births
+            .detect_recreated(born(0), &seen)
     }
 
     fn subscriptions(&self, node: usize) -> BTreeMap<String, SubscriptionFacts> {
@@ -154,6 +157,6 @@ fn slot_facts(slot: &Slot, made_anew: bool) -> SlotFacts {
         wal_status: "reserved".to_owned(),
         retained_bytes: 0,
         confirmed: Lsn(slot.confirmed),
-        made_anew,
+        recreated: made_anew,
     }
 }

@@ -246,7 +246,9 @@ impl World {
         let roster = agent.roster.as_ref();
         let own = roster.and_then(|roster| roster.records.get(&self.nodes[me].id));
         let series = agent.memory.series?;
-        let floor = own.map_or(0, |r| r.heartbeat).max(beats::floor(series));
+        let floor = own
+            .map_or(0, |r| r.heartbeat)
+            .max(beats::series_floor(series));
         let server = &mut self.nodes[me].server;
         let number = server.beats.get(&me).copied().unwrap_or(0).max(floor) + 1;
         server.write(me, Change::Beat(number), now, flush);

@@ -9,14 +9,14 @@ use crate::world::{Program, Turn};
 use pgaa_agent::gossip::engine::Engine;
 use pgaa_core::action::Action;
 use pgaa_core::beats;
-use pgaa_core::check::check;
+use pgaa_core::check::check_plan;
 use pgaa_core::clock::ClockView;
 use pgaa_core::founding::{DataHeld, Founding, FoundingQuestion, Hello, StoredFounding};
 use pgaa_core::ids::{ClusterId, DataEpoch, KeyPrint, Name, NodeId};
 use pgaa_core::lifecycle::{Lifecycle, Stage};
 use pgaa_core::memory::Memory;
 use pgaa_core::observed::{Fact, Observed, Reach};
-use pgaa_core::plan::{Inputs, Plan, plan};
+use pgaa_core::plan::{Inputs, Plan, make_plan};
 use pgaa_core::policy::Policy;
 use pgaa_core::publish::{PublishedFacts, Publisher};
 use pgaa_core::reconcile::{self, RecordUpdate};
@@ -257,8 +257,8 @@ impl Agent {
             catalogs: &catalogs,
             dsns: &dsns,
         };
-        let made = plan(&inputs);
-        if let Err(flaw) = check(&made, &inputs) {
+        let made = make_plan(&inputs);
+        if let Err(flaw) = check_plan(&made, &inputs) {
             turn.shared
                 .wrong
                 .get_or_insert(format!("{}: {flaw}", disk.setup.name));
@@ -367,7 +367,9 @@ impl Agent {
         let Some(series) = self.memory.series else {
             return BEAT_FORMING;
         };
-        let floor = own.map_or(0, |r| r.heartbeat).max(beats::floor(series));
+        let floor = own
+            .map_or(0, |r| r.heartbeat)
+            .max(beats::series_floor(series));
         turn.shared.servers.beat(turn.machine, floor, turn.now);
         let joining = |r: &Roster| r.records.values().any(|r| r.state == NodeState::Joining);
         match stage == Stage::Ready && !roster.is_some_and(joining) {

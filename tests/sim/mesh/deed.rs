@@ -113,7 +113,7 @@ fn one(
         Action::DisableSubscription { subscription, .. } => {
             servers.disable(machine, subscription, now, turn.links);
         }
-        Action::Quarantine { because } => {
+        Action::Quarantine { reason: because } => {
             turn.note(|| action.to_string());
             agent.disk.lifecycle.quarantined = Some(because.clone());
             agent.persist(turn);
@@ -130,7 +130,7 @@ fn one(
         }
         Action::AddTable { .. } => servers.add_table(machine),
         Action::OpenGate => servers.all[machine].gate_open = true,
-        Action::ShutGate => servers.all[machine].gate_open = false,
+        Action::CloseGate => servers.all[machine].gate_open = false,
         Action::DeclareReady => {
             agent.disk.lifecycle.stage = Stage::Ready;
             if turn.shared.joining == Some(me) {

@@ -155,7 +155,7 @@ pub fn waiting_max(
         budget_bytes: None,
         ..*slots
     };
-    let room = disk.map(|disk| guard::budget(&of_disk, disk, waiting_bytes));
+    let room = disk.map(|disk| guard::budget_bytes(&of_disk, disk, waiting_bytes));
     match (policy.waiting_bytes_max, room) {
         (Some(wanted), Some(room)) => Some(wanted.min(room)),
         (Some(wanted), None) => Some(wanted),

@@ -1,7 +1,7 @@
 //! When two clocks were too far apart: kept, so that conflicts of that time can be told to have
 //! been decided by clocks that could not be trusted.
 
-use super::consensus::{Rated, apart};
+use super::consensus::{MeasuredClock, excessive_skew_us};
 use crate::ids::NodeId;
 use crate::time::Wall;
 use serde::{Deserialize, Serialize};
@@ -36,7 +36,7 @@ pub enum TrustChange {
     Agree(Pair),
 }
 
-/// The periods, oldest first. Stored by the shell whenever [`Distrust::note`] names a change.
+/// The periods, oldest first. Stored by the shell whenever [`Distrust::note_offsets`] names a change.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Distrust {
     /// The periods.
@@ -52,7 +52,11 @@ const AGREE_PERCENT: u64 = 80;
 
 impl Distrust {
     /// Notes how far the clocks of pairs are apart now: the second's, seen from the first.
-    pub fn note(&mut self, seen: &BTreeMap<Pair, Rated>, now: Wall) -> Vec<TrustChange> {
+    pub fn note_offsets(
+        &mut self,
+        seen: &BTreeMap<Pair, MeasuredClock>,
+        now: Wall,
+    ) -> Vec<TrustChange> {
         let mut changes = Vec::new();
         for (pair, second) in seen {
             changes.extend(self.note_pair(*pair, second, now));
@@ -62,13 +66,13 @@ impl Distrust {
         changes
     }
 
-    fn note_pair(&mut self, pair: Pair, second: &Rated, now: Wall) -> Option<TrustChange> {
-        let first = Rated {
+    fn note_pair(&mut self, pair: Pair, second: &MeasuredClock, now: Wall) -> Option<TrustChange> {
+        let first = MeasuredClock {
             at: super::interval::Interval::point(0),
             tolerance_us: second.tolerance_us,
         };
         let offset_us = second.at.middle_us();
-        let differs = apart(&first, second).is_some();
+        let differs = excessive_skew_us(&first, second).is_some();
         let close = second.tolerance_us.saturating_mul(AGREE_PERCENT) / 100;
         let open = |period: &&mut Period| period.pair == pair && period.until.is_none();
         match (self.periods.iter_mut().find(open), differs) {
@@ -104,7 +108,7 @@ impl Distrust {
     /// Were the clocks of these two too far apart at that time, as far as is known here?
     #[must_use]
     pub fn covers(&self, one: NodeId, other: NodeId, at: Wall) -> bool {
-        let pair = ordered(one, other);
+        let pair = ordered_pair(one, other);
         self.periods.iter().any(|period| {
             period.pair == pair && period.from <= at && period.until.is_none_or(|until| at <= until)
         })
@@ -113,7 +117,7 @@ impl Distrust {
 
 /// The pair of these two.
 #[must_use]
-pub fn ordered(one: NodeId, other: NodeId) -> Pair {
+pub fn ordered_pair(one: NodeId, other: NodeId) -> Pair {
     (one.min(other), one.max(other))
 }
 
@@ -127,8 +131,8 @@ mod tests {
         NodeId(Uuid::from_u128(n))
     }
 
-    fn seen(offset_ms: i64) -> BTreeMap<Pair, Rated> {
-        let rated = Rated {
+    fn seen(offset_ms: i64) -> BTreeMap<Pair, MeasuredClock> {
+        let rated = MeasuredClock {
             at: Interval::around(offset_ms * 1000, 1_000),
             tolerance_us: 50_000,
         };
@@ -139,14 +143,14 @@ mod tests {
     fn a_period_begins_where_the_clocks_last_agreed() {
         let mut distrust = Distrust::default();
         let pair = (node(1), node(2));
-        assert_eq!(distrust.note(&seen(1), Wall(1_000)), []);
+        assert_eq!(distrust.note_offsets(&seen(1), Wall(1_000)), []);
         let apart = TrustChange::Apart(pair, -5_000_000);
-        assert_eq!(distrust.note(&seen(-5_000), Wall(2_000)), [apart]);
-        assert_eq!(distrust.note(&seen(-9_000), Wall(3_000)), []);
+        assert_eq!(distrust.note_offsets(&seen(-5_000), Wall(2_000)), [apart]);
+        assert_eq!(distrust.note_offsets(&seen(-9_000), Wall(3_000)), []);
         // At the edge nothing is said; well within they agree.
-        assert_eq!(distrust.note(&seen(-49), Wall(4_000)), []);
+        assert_eq!(distrust.note_offsets(&seen(-49), Wall(4_000)), []);
         assert_eq!(
-            distrust.note(&seen(-20), Wall(5_000)),
+            distrust.note_offsets(&seen(-20), Wall(5_000)),
             [TrustChange::Agree(pair)]
         );
         let period = Period {
@@ -166,14 +170,14 @@ mod tests {
         let mut distrust = Distrust::default();
         for turn in 0..2_000 {
             let offset_ms = if turn % 2 == 0 { 5_000 } else { 0 };
-            distrust.note(&seen(offset_ms), Wall(turn));
+            distrust.note_offsets(&seen(offset_ms), Wall(turn));
         }
         assert_eq!(distrust.periods.len(), PERIODS_MAX);
-        distrust.note(&seen(5_000), Wall(2_000));
+        distrust.note_offsets(&seen(5_000), Wall(2_000));
         let text = serde_json::to_string(&distrust).unwrap();
         let mut again: Distrust = serde_json::from_str(&text).unwrap();
         assert!(again.covers(node(1), node(2), Wall(9_000)));
         // A period that was open goes on, and isn't told again.
-        assert_eq!(again.note(&seen(5_000), Wall(10_000)), []);
+        assert_eq!(again.note_offsets(&seen(5_000), Wall(10_000)), []);
     }
 }

@@ -13,7 +13,7 @@ pub struct Interval {
 }
 
 /// Microseconds as a signed number; what doesn't fit is as much as there is.
-pub(super) fn signed(us: u64) -> i64 {
+pub(super) fn signed_micros(us: u64) -> i64 {
     i64::try_from(us).unwrap_or(i64::MAX)
 }
 
@@ -22,8 +22,8 @@ impl Interval {
     #[must_use]
     pub fn around(middle_us: i64, error_us: u64) -> Interval {
         Interval {
-            lo_us: middle_us.saturating_sub(signed(error_us)),
-            hi_us: middle_us.saturating_add(signed(error_us)),
+            lo_us: middle_us.saturating_sub(signed_micros(error_us)),
+            hi_us: middle_us.saturating_add(signed_micros(error_us)),
         }
     }
 
@@ -46,14 +46,14 @@ impl Interval {
     #[must_use]
     pub fn widened(self, by_us: u64) -> Interval {
         Interval {
-            lo_us: self.lo_us.saturating_sub(signed(by_us)),
-            hi_us: self.hi_us.saturating_add(signed(by_us)),
+            lo_us: self.lo_us.saturating_sub(signed_micros(by_us)),
+            hi_us: self.hi_us.saturating_add(signed_micros(by_us)),
         }
     }
 
     /// What lies in both; `None` when nothing does.
     #[must_use]
-    pub fn with(self, other: Interval) -> Option<Interval> {
+    pub fn intersection(self, other: Interval) -> Option<Interval> {
         let lo_us = self.lo_us.max(other.lo_us);
         let hi_us = self.hi_us.min(other.hi_us);
         (lo_us <= hi_us).then_some(Interval { lo_us, hi_us })
@@ -123,8 +123,8 @@ mod tests {
     #[test]
     fn what_lies_in_both() {
         let (a, b) = (Interval::around(0, 10), Interval::around(15, 5));
-        assert_eq!(a.with(b), Some(Interval::point(10)));
-        assert_eq!(a.with(b.shifted(1)), None);
+        assert_eq!(a.intersection(b), Some(Interval::point(10)));
+        assert_eq!(a.intersection(b.shifted(1)), None);
         assert_eq!(b.least_us(), 10);
         assert_eq!(b.shifted(-40).least_us(), 20);
     }

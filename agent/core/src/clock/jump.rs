@@ -46,7 +46,7 @@ pub struct JumpDetector {
 
 impl JumpDetector {
     /// Compares with the last look, which was to be `period` ago.
-    pub fn note(&mut self, now: Ticks, period: Duration) -> Vec<ClockJump> {
+    pub fn detect(&mut self, now: Ticks, period: Duration) -> Vec<ClockJump> {
         let Some(last) = self.last.replace(now) else {
             return Vec::new();
         };
@@ -54,11 +54,11 @@ impl JumpDetector {
         let (wall, boot) = (passed(|t| t.wall_us), passed(|t| t.boot_us));
         let monotonic = passed(|t| t.monotonic_us);
         let mut jumps = Vec::new();
-        let asleep = positive(boot.saturating_sub(monotonic));
+        let asleep = positive_duration(boot.saturating_sub(monotonic));
         if asleep > Duration::from_micros(STEP_MIN_US) {
             jumps.push(ClockJump::Suspended(asleep));
         }
-        let late = positive(monotonic).saturating_sub(period);
+        let late = positive_duration(monotonic).saturating_sub(period);
         if late > LATE_MAX {
             jumps.push(ClockJump::Stalled(late));
         }
@@ -70,7 +70,7 @@ impl JumpDetector {
     }
 }
 
-fn positive(us: i64) -> Duration {
+fn positive_duration(us: i64) -> Duration {
     Duration::from_micros(u64::try_from(us).unwrap_or(0))
 }
 
@@ -89,9 +89,9 @@ mod tests {
     }
 
     fn seen(now: Ticks) -> Vec<ClockJump> {
-        let mut looks = JumpDetector::default();
-        assert_eq!(looks.note(ticks(0, 0, 0), SECOND), []);
-        looks.note(now, SECOND)
+        let mut detector = JumpDetector::default();
+        assert_eq!(detector.detect(ticks(0, 0, 0), SECOND), []);
+        detector.detect(now, SECOND)
     }
 
     #[test]
@@ -122,9 +122,9 @@ mod tests {
 
     #[test]
     fn a_step_is_told_once() {
-        let mut looks = JumpDetector::default();
-        looks.note(ticks(0, 0, 0), SECOND);
-        assert_eq!(looks.note(ticks(900, 1_000, 1_000), SECOND).len(), 1);
-        assert_eq!(looks.note(ticks(1_900, 2_000, 2_000), SECOND), []);
+        let mut detector = JumpDetector::default();
+        detector.detect(ticks(0, 0, 0), SECOND);
+        assert_eq!(detector.detect(ticks(900, 1_000, 1_000), SECOND).len(), 1);
+        assert_eq!(detector.detect(ticks(1_900, 2_000, 2_000), SECOND), []);
     }
 }

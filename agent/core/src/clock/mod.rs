@@ -13,7 +13,7 @@ pub mod pair;
 pub mod verdict;
 
 pub use pair::PairReading;
-pub use verdict::{Settling, SourceReport, judge};
+pub use verdict::{SourceReport, VerdictHysteresis, evaluate_report};
 
 use crate::ids::NodeId;
 use serde::{Deserialize, Serialize};
@@ -142,7 +142,7 @@ impl Default for ClockPolicy {
     }
 }
 
-fn micros(time: Duration) -> u64 {
+fn saturating_micros(time: Duration) -> u64 {
     u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
 }
 
@@ -151,15 +151,15 @@ impl ClockPolicy {
     #[must_use]
     pub fn tolerance_us(&self, round_trip_us: u64) -> u64 {
         match self.offset_max {
-            Some(offset) => micros(offset),
-            None => micros(OFFSET_MAX_DEFAULT).max(round_trip_us),
+            Some(offset) => saturating_micros(offset),
+            None => saturating_micros(OFFSET_MAX_DEFAULT).max(round_trip_us),
         }
     }
 
     /// [`ClockPolicy::error_max`] in microseconds.
     #[must_use]
     pub fn error_us_max(&self) -> u64 {
-        micros(self.error_max)
+        saturating_micros(self.error_max)
     }
 }
 
@@ -190,7 +190,7 @@ impl ClockView {
 
     /// The pair with `node`, if it was measured lately.
     #[must_use]
-    pub fn fresh(&self, node: NodeId) -> Option<&PairReading> {
+    pub fn fresh_reading(&self, node: NodeId) -> Option<&PairReading> {
         let fresh = |pair: &&PairReading| u128::from(pair.age_ms) <= PAIR_AGE_MAX.as_millis();
         self.pairs.get(&node).filter(fresh)
     }

@@ -11,7 +11,7 @@
 //! wider by the drift since, is what lies in all of them, and never wider than what the one with
 //! the shortest round trip says.
 
-use super::interval::{Interval, signed};
+use super::interval::{Interval, signed_micros};
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -119,7 +119,7 @@ impl Sample {
         let slack = drift_us(whole);
         let least = minus(times.answered.raw_us, times.arrived_us)?;
         let most = minus(times.received_us, times.sent_us)?;
-        if whole < 0 || there < 0 || least > most.saturating_add(signed(slack)) {
+        if whole < 0 || there < 0 || least > most.saturating_add(signed_micros(slack)) {
             return Err(BadTimes);
         }
         let raw = Interval {
@@ -143,13 +143,13 @@ impl ClockExchanges {
     /// Takes an exchange.
     pub fn take(&mut self, times: &Exchange) -> Result<SampleOutcome, BadTimes> {
         let sample = Sample::read(times)?;
-        let oldest = signed(u64::try_from(AGE_MAX.as_micros()).unwrap_or(u64::MAX));
+        let oldest = signed_micros(u64::try_from(AGE_MAX.as_micros()).unwrap_or(u64::MAX));
         let now = sample.at_us;
         self.samples
             .retain(|old| now.saturating_sub(old.at_us) <= oldest);
         let fits = self
-            .raw(now)
-            .is_none_or(|known| known.with(sample.raw).is_some());
+            .raw_interval(now)
+            .is_none_or(|known| known.intersection(sample.raw).is_some());
         if !fits {
             self.samples.clear();
         }
@@ -170,17 +170,19 @@ impl ClockExchanges {
         self.samples.clear();
     }
 
-    fn raw(&self, now_us: i64) -> Option<Interval> {
+    fn raw_interval(&self, now_us: i64) -> Option<Interval> {
         let mut seen = self.samples.iter().map(|sample| sample.seen_at(now_us));
         let first = seen.next()?;
         // Each was held against the others when it came, and all grow alike.
-        Some(seen.fold(first, |known, next| known.with(next).unwrap_or(known)))
+        Some(seen.fold(first, |known, next| {
+            known.intersection(next).unwrap_or(known)
+        }))
     }
 
     /// How far the other wall clock is ahead of ours; as it was set at its last answer.
     #[must_use]
     pub fn reading(&self, own: Instants) -> Option<PairReading> {
-        let raw = self.raw(own.raw_us)?;
+        let raw = self.raw_interval(own.raw_us)?;
         let wall = raw
             .shifted(self.other.ahead_us.saturating_sub(own.ahead_us))
             .widened(u64::from(self.other.error_us) + u64::from(own.error_us));

@@ -36,7 +36,7 @@ const INTERVAL_MIN_S: f64 = 64.0;
 /// chrony keeps saying `Normal` for a while after its server is lost, so whether any server still
 /// answers and how old the reference is count as well.
 #[must_use]
-pub fn judge(report: &SourceReport, error_us_max: u64) -> ClockReading {
+pub fn evaluate_report(report: &SourceReport, error_us_max: u64) -> ClockReading {
     let bound_s =
         report.offset_s.abs() + report.root_dispersion_s.abs() + report.root_delay_s.abs() / 2.0;
     if !bound_s.is_finite() {
@@ -79,13 +79,13 @@ const PLAINLY: u64 = 2;
 /// Keeps a verdict from flapping: another one counts when it comes twice in a row. The first
 /// counts at once, and so does a clock that is plainly wrong.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Settling {
+pub struct VerdictHysteresis {
     settled: Option<ClockReading>,
     /// The verdict that differs, and how often it has come in a row.
     other: Option<(ClockVerdict, u32)>,
 }
 
-impl Settling {
+impl VerdictHysteresis {
     /// Takes a reading, and gives the one that counts. Numbers are always the newest.
     pub fn take(&mut self, new: ClockReading, error_us_max: u64) -> ClockReading {
         let plainly = new
@@ -139,13 +139,13 @@ mod tests {
     };
 
     fn verdict(report: SourceReport) -> (ClockVerdict, ClockCause) {
-        let reading = judge(&report, 100_000);
+        let reading = evaluate_report(&report, 100_000);
         (reading.verdict, reading.cause)
     }
 
     #[test]
     fn bound_is_the_sum_of_what_can_be_wrong() {
-        let reading = judge(&GOOD, 100_000);
+        let reading = evaluate_report(&GOOD, 100_000);
         assert_eq!(reading.verdict, ClockVerdict::Synchronized);
         assert_eq!(reading.offset_us, -200);
         assert_eq!(reading.error_us, Some(6_200));
@@ -187,15 +187,15 @@ mod tests {
 
     #[test]
     fn one_reading_of_another_kind_does_not_count() {
-        let good = judge(&GOOD, 100_000);
-        let lost = judge(
+        let good = evaluate_report(&GOOD, 100_000);
+        let lost = evaluate_report(
             &SourceReport {
                 reachable: Some(false),
                 ..GOOD
             },
             100_000,
         );
-        let mut settling = Settling::default();
+        let mut settling = VerdictHysteresis::default();
         assert_eq!(
             settling.take(good, 100_000).verdict,
             ClockVerdict::Synchronized
@@ -218,15 +218,15 @@ mod tests {
 
     #[test]
     fn the_first_and_the_plain_count_at_once() {
-        let good = judge(&GOOD, 100_000);
-        let wild = judge(
+        let good = evaluate_report(&GOOD, 100_000);
+        let wild = evaluate_report(
             &SourceReport {
                 offset_s: 5.0,
                 ..GOOD
             },
             100_000,
         );
-        let mut settling = Settling::default();
+        let mut settling = VerdictHysteresis::default();
         let unknown = ClockReading::default();
         assert_eq!(settling.take(unknown, 100_000), unknown);
         assert_eq!(settling.take(good, 100_000), good);

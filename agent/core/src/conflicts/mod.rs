@@ -28,7 +28,7 @@ pub struct Commit {
 
 /// An apply worker that gave up, and will try the same again.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Failure {
+pub struct WorkerFailure {
     /// When, microseconds since 1970.
     pub logged: i64,
     /// pglogical's number of the subscription.
@@ -57,7 +57,7 @@ pub struct Failure {
     pub schema_change: Option<RowValues>,
 }
 
-impl Failure {
+impl WorkerFailure {
     /// Has a statement or a row of the mesh itself failed, which no node may miss?
     #[must_use]
     pub fn is_of_mesh(&self) -> bool {

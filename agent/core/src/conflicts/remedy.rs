@@ -2,8 +2,8 @@
 //!
 //! The server module continues past every row that fails by its own fault (`agent/module/src/apply/retry.rs`). This is about the rest.
 
-use super::Failure;
-use super::stuck::Unsettled;
+use super::WorkerFailure;
+use super::stuck::StuckReason;
 use crate::schema::order::{ChangeOrder, Diverged};
 
 /// The SQLSTATE of a schema change that waits for earlier ones, which have not come from their author.
@@ -11,7 +11,11 @@ pub const EARLIER_MISSING: &str = "PGAA2";
 
 /// `times` is how often it has failed, and `order` how its schema change relates to those that were run here.
 #[must_use]
-pub fn explain(failure: &Failure, times: u32, order: Option<ChangeOrder>) -> Unsettled {
+pub fn explain_failure(
+    failure: &WorkerFailure,
+    times: u32,
+    order: Option<ChangeOrder>,
+) -> StuckReason {
     let sqlstate = failure.sqlstate.as_str();
     let diverged = order
         .and_then(ChangeOrder::diverged)
@@ -33,7 +37,7 @@ pub fn explain(failure: &Failure, times: u32, order: Option<ChangeOrder>) -> Uns
         }
         None => "the cause may be temporary",
     };
-    Unsettled {
+    StuckReason {
         why: why.to_owned(),
         diverged,
     }
@@ -62,7 +66,7 @@ fn is_damaged(sqlstate: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn failure(relation: &str, sqlstate: &str) -> Failure {
+    fn failure(relation: &str, sqlstate: &str) -> WorkerFailure {
         let fields = serde_json::json!({
             "logged": 0, "subscription": 1, "stream_origin": 1, "message": "", "detail": "",
             "sqlstate": sqlstate, "relation": relation, "attempts": 3,
@@ -73,7 +77,7 @@ mod tests {
     #[test]
     fn a_node_is_resynchronised_only_for_a_change_out_of_order_that_keeps_failing() {
         let diverged = |sqlstate, times, order| {
-            explain(&failure("pgaa.schema_change", sqlstate), times, Some(order)).diverged
+            explain_failure(&failure("pgaa.schema_change", sqlstate), times, Some(order)).diverged
         };
         for (order, who) in [
             (ChangeOrder::Late, Diverged::Provider),
@@ -90,12 +94,12 @@ mod tests {
 
     #[test]
     fn the_reason_says_who_can_help() {
-        let why = |failure: &Failure| explain(failure, 3, None).why;
+        let why = |failure: &WorkerFailure| explain_failure(failure, 3, None).why;
         assert!(why(&failure("public.t", "23505")).contains("a person decides"));
         assert!(why(&failure("public.t", "53100")).contains("may be temporary"));
         assert!(why(&failure("pgaa.schema_change", "23505")).contains("never skipped"));
         assert!(
-            why(&Failure {
+            why(&WorkerFailure {
                 attempts: 0,
                 ..failure("public.t", "23505")
             })

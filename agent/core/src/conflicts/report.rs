@@ -11,7 +11,7 @@ pub const SCHEMA_VERSION: u32 = 1;
 
 /// Conflicts that this node met in some time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct Counts {
+pub struct ConflictCounts {
     /// Changes that met a row of another node, or none.
     pub lines: u64,
     /// Those in which neither node knew of the other's change.
@@ -32,9 +32,9 @@ pub struct ConflictsReport {
     /// If not, why; ends in the next step.
     pub off: Option<String>,
     /// In the last hour.
-    pub hour: Counts,
+    pub hour: ConflictCounts,
     /// In the last day.
-    pub day: Counts,
+    pub day: ConflictCounts,
     /// How many conflicts the agent has counted since it started.
     #[serde(default)]
     pub since_start: u64,
@@ -46,7 +46,7 @@ pub struct ConflictsReport {
 
 /// What is asked for.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct Query {
+pub struct ConflictQuery {
     /// Conflicts since then.
     pub since: Wall,
     /// Of this table only: "schema.table", or the table alone.
@@ -69,13 +69,13 @@ pub struct ConflictReport {
     /// Since when.
     pub since: Wall,
     /// How many there were.
-    pub counts: Counts,
+    pub counts: ConflictCounts,
     /// The tables with the most, the most first.
-    pub tables: Vec<Hot>,
+    pub tables: Vec<HotSpot>,
     /// The keys with the most.
-    pub keys: Vec<Hot>,
+    pub keys: Vec<HotSpot>,
     /// The pairs of nodes with the most.
-    pub pairs: Vec<Hot>,
+    pub pairs: Vec<HotSpot>,
     /// Single ones, newest first.
     pub conflicts: Vec<ShownConflict>,
     /// What would make them fewer.
@@ -114,7 +114,7 @@ impl Suggestion {
 
 /// Something with many conflicts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Hot {
+pub struct HotSpot {
     /// "public.orders", "public.orders id=5", "db1 - db2".
     pub name: String,
     /// How many.
@@ -152,7 +152,7 @@ const PATTERN_MIN: u64 = 10;
 
 /// What would make conflicts fewer, as far as the numbers say.
 #[must_use]
-pub fn advice(report: &ConflictReport) -> Vec<String> {
+pub fn conflict_advice(report: &ConflictReport) -> Vec<String> {
     let total = report.counts.conflicts;
     let mut advice: Vec<String> = report.suggestions.iter().map(Suggestion::text).collect();
     if report.counts.untrusted_clock > 0 {
@@ -164,11 +164,11 @@ pub fn advice(report: &ConflictReport) -> Vec<String> {
     if total < PATTERN_MIN {
         return advice;
     }
-    let hot = |list: &[Hot]| {
-        let share = |hot: &&Hot| hot.conflicts.saturating_mul(100) >= total * HOT_PERCENT;
+    let hot = |list: &[HotSpot]| {
+        let share = |hot: &&HotSpot| hot.conflicts.saturating_mul(100) >= total * HOT_PERCENT;
         list.first().filter(share).cloned()
     };
-    let part = |hot: &Hot| format!("{} of {total}", hot.conflicts);
+    let part = |hot: &HotSpot| format!("{} of {total}", hot.conflicts);
     if let Some(key) = hot(&report.keys) {
         advice.push(format!(
             "{} are on the one row {}: a counter or a status that all nodes write. Declare a merge rule for it, or \

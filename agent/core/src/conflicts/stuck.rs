@@ -1,6 +1,6 @@
 //! Apply workers that give up at one transaction again and again, and what helps.
 
-use super::Failure;
+use super::WorkerFailure;
 use super::remedy::is_transient;
 use crate::ids::{Lsn, NodeId};
 use crate::observed::ApplyFailure;
@@ -15,7 +15,7 @@ pub const SILENT_MAX: Duration = Duration::from_secs(240);
 
 /// Why a stream doesn't continue past a transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Unsettled {
+pub struct StuckReason {
     /// In words.
     pub why: String,
     /// Who is resynchronised because of it.
@@ -24,9 +24,9 @@ pub struct Unsettled {
 
 /// An edge that stands still.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Stuck {
+pub struct StuckEdge {
     /// The last failure.
-    pub failure: Failure,
+    pub failure: WorkerFailure,
     /// Whose stream it is, where that is known.
     pub provider: Option<NodeId>,
     /// Since when it fails at this transaction.
@@ -36,7 +36,7 @@ pub struct Stuck {
     /// How often it did.
     pub times: u32,
     /// Why the agent doesn't go past it by itself, where that was decided.
-    pub unsettled: Option<Unsettled>,
+    pub unsettled: Option<StuckReason>,
     /// Whose locks it waits for, in words.
     pub lock_holders: Vec<String>,
 }
@@ -50,7 +50,7 @@ const STATEMENT: &str = "Statement: ";
 /// The agent takes up to this long to notice and build a small index.
 const INDEX_WAIT_USUAL: Duration = Duration::from_secs(10);
 
-impl Failure {
+impl WorkerFailure {
     /// Is it a schema change that waits for the agent to build an earlier index?
     #[must_use]
     pub fn waits_for_index(&self) -> bool {
@@ -60,7 +60,7 @@ impl Failure {
     }
 }
 
-impl Stuck {
+impl StuckEdge {
     /// Is it a transaction that changes the schema, and that no waiting helps?
     fn is_failed_statement(&self) -> bool {
         let failure = &self.failure;
@@ -86,7 +86,7 @@ impl Stuck {
 
     /// Does it only wait, for a lock or an index?
     #[must_use]
-    pub fn waits(&self) -> bool {
+    pub fn is_waiting(&self) -> bool {
         self.waits_for_lock() || self.waits_for_index()
     }
 
@@ -109,24 +109,25 @@ impl Stuck {
 /// The edges that stand still, by pglogical's number of the subscription.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct StuckEdges {
-    edges: BTreeMap<u32, Stuck>,
+    edges: BTreeMap<u32, StuckEdge>,
     /// The last transaction that each has left behind: its last error may be read late.
     passed: BTreeMap<u32, Lsn>,
 }
 
 impl StuckEdges {
     /// Notes that a worker gave up.
-    pub fn note(&mut self, failure: Failure, provider: Option<NodeId>, now: Mono) {
+    pub fn note_failure(&mut self, failure: WorkerFailure, provider: Option<NodeId>, now: Mono) {
         let passed = self.passed.get(&failure.subscription);
         if passed.is_some() && passed == failure.commit.map(|commit| commit.lsn).as_ref() {
             return;
         }
         let before = self.edges.get(&failure.subscription);
-        let same = before.filter(|stuck| place(&stuck.failure) == place(&failure));
+        let same =
+            before.filter(|stuck| failure_identity(&stuck.failure) == failure_identity(&failure));
         let (since, times) = same.map_or((now, 0), |stuck| (stuck.since, stuck.times));
         let unsettled = same.and_then(|stuck| stuck.unsettled.clone());
         let lock_holders = same.map_or_else(Vec::new, |stuck| stuck.lock_holders.clone());
-        let stuck = Stuck {
+        let stuck = StuckEdge {
             provider,
             since,
             last: now,
@@ -139,13 +140,13 @@ impl StuckEdges {
     }
 
     /// The stream of this subscription continues behind the transaction with this commit.
-    pub fn passed(&mut self, subscription: u32, commit: Lsn) {
+    pub fn note_passed(&mut self, subscription: u32, commit: Lsn) {
         self.edges.remove(&subscription);
         self.passed.insert(subscription, commit);
     }
 
     /// Forgets those that have got over it: `applied` says how far the changes of an origin have been applied here.
-    pub fn settle(&mut self, now: Mono, applied: impl Fn(u32) -> Option<Lsn>) {
+    pub fn forget_recovered(&mut self, now: Mono, applied: impl Fn(u32) -> Option<Lsn>) {
         self.edges.retain(|_, stuck| {
             let is_passed = stuck.failure.commit.is_some_and(|commit| {
                 // A relayed transaction may also come from its author, or from another node.
@@ -159,19 +160,19 @@ impl StuckEdges {
 
     /// The one whose changes are a node's.
     #[must_use]
-    pub fn of(&self, provider: NodeId) -> Option<&Stuck> {
+    pub fn of_provider(&self, provider: NodeId) -> Option<&StuckEdge> {
         self.edges
             .values()
             .find(|stuck| stuck.provider == Some(provider))
     }
 
     /// All of them, by pglogical's number of the subscription.
-    pub fn iter(&self) -> impl Iterator<Item = (u32, &Stuck)> {
+    pub fn iter(&self) -> impl Iterator<Item = (u32, &StuckEdge)> {
         self.edges.iter().map(|(number, stuck)| (*number, stuck))
     }
 
     /// Notes why the agent doesn't go past one by itself.
-    pub fn note_unsettled(&mut self, subscription: u32, why: Unsettled) {
+    pub fn note_unsettled(&mut self, subscription: u32, why: StuckReason) {
         if let Some(stuck) = self.edges.get_mut(&subscription) {
             stuck.unsettled = Some(why);
         }
@@ -207,10 +208,10 @@ impl StuckEdges {
         names: &dyn Fn(NodeId) -> String,
         held: &dyn Fn(NodeId) -> Option<String>,
     ) -> Vec<Finding> {
-        let one = |stuck: &Stuck| {
+        let one = |stuck: &StuckEdge| {
             let name = stuck.provider.map(names);
             let held = stuck.provider.and_then(held);
-            let (severity, code) = match stuck.waits() {
+            let (severity, code) = match stuck.is_waiting() {
                 true if stuck.waits_for_index() && now.since(stuck.since) < INDEX_WAIT_USUAL => {
                     (Health::Ok, FindingCode::SchemaWaits)
                 }
@@ -220,8 +221,8 @@ impl StuckEdges {
             Finding {
                 severity,
                 code: code.into(),
-                text: text(stuck, name.as_deref(), held.as_deref(), now),
-                command: command(stuck, own, name.as_deref()),
+                text: finding_text(stuck, name.as_deref(), held.as_deref(), now),
+                command: remedy_command(stuck, own, name.as_deref()),
             }
         };
         self.edges.values().map(one).collect()
@@ -235,18 +236,26 @@ impl StuckEdges {
         own: &str,
         names: &dyn Fn(NodeId) -> String,
     ) -> BTreeMap<NodeId, ApplyFailure> {
-        let one = |stuck: &Stuck| {
+        let one = |stuck: &StuckEdge| {
             let provider = stuck.provider?;
-            let reason = match stuck.waits() {
-                true => format!("{} waits for {}", waiter(stuck), awaited(stuck)),
-                false => format!("{} fails: {}", change(&stuck.failure), message(stuck)),
+            let reason = match stuck.is_waiting() {
+                true => format!(
+                    "{} waits for {}",
+                    describe_waiter(stuck),
+                    describe_awaited(stuck)
+                ),
+                false => format!(
+                    "{} fails: {}",
+                    describe_change(&stuck.failure),
+                    failure_message(stuck)
+                ),
             };
             let failure = ApplyFailure {
                 reason,
                 // With a command the other nodes report it as critical.
                 command: match stuck.waits_for_index() {
                     true => String::new(),
-                    false => command(stuck, own, Some(&names(provider))),
+                    false => remedy_command(stuck, own, Some(&names(provider))),
                 },
                 halts: false,
                 diverged: stuck.diverged(),
@@ -258,7 +267,7 @@ impl StuckEdges {
 }
 
 /// What makes two failures the same.
-fn place(failure: &Failure) -> (Option<Lsn>, &str) {
+fn failure_identity(failure: &WorkerFailure) -> (Option<Lsn>, &str) {
     let commit = failure.commit.map(|commit| commit.lsn);
     // Without a transaction it is the words that say what fails.
     let words = if commit.is_some() {
@@ -270,7 +279,7 @@ fn place(failure: &Failure) -> (Option<Lsn>, &str) {
 }
 
 /// "INSERT in public.u of transaction 744 (commit 0/64)"
-fn change(failure: &Failure) -> String {
+fn describe_change(failure: &WorkerFailure) -> String {
     let mut text = failure.action.as_deref().unwrap_or("a change").to_owned();
     if let Some(relation) = &failure.relation {
         text += &format!(" in {relation}");
@@ -282,15 +291,15 @@ fn change(failure: &Failure) -> String {
 }
 
 /// What PostgreSQL says, and why the agent can't settle it.
-fn message(stuck: &Stuck) -> String {
+fn failure_message(stuck: &StuckEdge) -> String {
     let mut text = stuck.reason();
-    if let Some(Unsettled { why, .. }) = &stuck.unsettled {
+    if let Some(StuckReason { why, .. }) = &stuck.unsettled {
         text += &format!("; the agent doesn't skip it: {why}");
     }
     text
 }
 
-fn waiter(stuck: &Stuck) -> &'static str {
+fn describe_waiter(stuck: &StuckEdge) -> &'static str {
     match stuck.failure.relation.as_deref() {
         Some("pgaa.stream_truncate") => "a TRUNCATE",
         _ => "a schema change",
@@ -298,7 +307,7 @@ fn waiter(stuck: &Stuck) -> &'static str {
 }
 
 /// "a lock of shop (process 4711, active: SELECT 1)"
-fn awaited(stuck: &Stuck) -> String {
+fn describe_awaited(stuck: &StuckEdge) -> String {
     match stuck.lock_holders.is_empty() {
         _ if stuck.waits_for_index() => "an index that is being built".to_owned(),
         true => "a lock".to_owned(),
@@ -306,23 +315,23 @@ fn awaited(stuck: &Stuck) -> String {
     }
 }
 
-fn text(stuck: &Stuck, name: Option<&str>, held: Option<&str>, now: Mono) -> String {
+fn finding_text(stuck: &StuckEdge, name: Option<&str>, held: Option<&str>, now: Mono) -> String {
     let whose = name.unwrap_or("another node");
-    if stuck.waits() {
+    if stuck.is_waiting() {
         return format!(
             "{} of {whose} has been waiting for {} s, and all later changes of {whose} with it: \
              for {}",
-            waiter(stuck),
+            describe_waiter(stuck),
             now.since(stuck.since).as_secs(),
-            awaited(stuck)
+            describe_awaited(stuck)
         );
     }
     let mut text = format!(
         "changes of {whose} can't be applied: {} has failed {} times in {} s: {}",
-        change(&stuck.failure),
+        describe_change(&stuck.failure),
         stuck.times,
         now.since(stuck.since).as_secs(),
-        message(stuck)
+        failure_message(stuck)
     );
     if let Some(held) = held {
         text += &format!("; {whose} retains {held} for it");
@@ -331,7 +340,7 @@ fn text(stuck: &Stuck, name: Option<&str>, held: Option<&str>, now: Mono) -> Str
 }
 
 /// By SQLSTATE: what to set right here, and the way past it.
-fn command(stuck: &Stuck, own: &str, name: Option<&str>) -> String {
+fn remedy_command(stuck: &StuckEdge, own: &str, name: Option<&str>) -> String {
     if stuck.waits_for_lock() {
         return "end that transaction, or the agent terminates it after postgres.schema_wait_s"
             .to_owned();
@@ -383,8 +392,8 @@ mod tests {
     use super::*;
     use uuid::Uuid;
 
-    fn failure(lsn: u64) -> Failure {
-        Failure {
+    fn failure(lsn: u64) -> WorkerFailure {
+        WorkerFailure {
             logged: 0,
             subscription: 7,
             stream_origin: 3,
@@ -410,9 +419,9 @@ mod tests {
     fn a_stuck_worker_is_named_until_it_has_passed() {
         let provider = NodeId(Uuid::from_u128(2));
         let mut edges = StuckEdges::default();
-        edges.note(failure(100), Some(provider), Mono(1_000));
-        edges.note(failure(100), Some(provider), Mono(6_000));
-        edges.settle(Mono(6_000), |_| Some(Lsn(90)));
+        edges.note_failure(failure(100), Some(provider), Mono(1_000));
+        edges.note_failure(failure(100), Some(provider), Mono(6_000));
+        edges.forget_recovered(Mono(6_000), |_| Some(Lsn(90)));
         let found = edges.findings(Mono(8_000), "db1", &|_| "db2".to_owned(), &|_| {
             Some("2.0 MB".to_owned())
         });
@@ -422,11 +431,11 @@ mod tests {
              has failed 2 times in 7 s: duplicate key value violates unique constraint \
              \"u_mail_key\": Key (mail)=(x) already exists.; db2 retains 2.0 MB for it"
         );
-        let told = edges.failures("db1", &|_| "db2".to_owned());
-        edges.note(failure(100), Some(provider), Mono(9_000));
-        assert_eq!(told, edges.failures("db1", &|_| "db2".to_owned()));
+        let reported = edges.failures("db1", &|_| "db2".to_owned());
+        edges.note_failure(failure(100), Some(provider), Mono(9_000));
+        assert_eq!(reported, edges.failures("db1", &|_| "db2".to_owned()));
         assert_eq!(
-            told[&provider].reason,
+            reported[&provider].reason,
             "INSERT in public.u of transaction 744 (commit 0/64) fails: duplicate key value violates \
              unique constraint \"u_mail_key\": Key (mail)=(x) already exists."
         );
@@ -436,19 +445,19 @@ mod tests {
                 .ends_with("pgaa-agent conflict skip-transaction db2 0/64")
         );
         // Another transaction begins to count anew.
-        edges.note(failure(200), Some(provider), Mono(9_000));
-        assert_eq!(edges.of(provider).unwrap().times, 1);
-        edges.settle(Mono(9_000), |_| Some(Lsn(201)));
+        edges.note_failure(failure(200), Some(provider), Mono(9_000));
+        assert_eq!(edges.of_provider(provider).unwrap().times, 1);
+        edges.forget_recovered(Mono(9_000), |_| Some(Lsn(201)));
         assert!(edges.is_empty());
-        edges.note(failure(300), None, Mono(9_000));
-        edges.settle(Mono(9_000 + 240_000), |_| None);
+        edges.note_failure(failure(300), None, Mono(9_000));
+        edges.forget_recovered(Mono(9_000 + 240_000), |_| None);
         assert!(edges.is_empty());
-        let change = Failure {
+        let change = WorkerFailure {
             relation: Some("pgaa.schema_change".to_owned()),
             ..failure(300)
         };
-        edges.note(change, Some(provider), Mono(9_000));
-        let never = Unsettled {
+        edges.note_failure(change, Some(provider), Mono(9_000));
+        let never = StuckReason {
             why: "it changes the schema".to_owned(),
             diverged: None,
         };
@@ -459,21 +468,21 @@ mod tests {
         let found = found.unwrap();
         assert!(found.reason.ends_with("it changes the schema"), "{found:?}");
         assert!(!found.command.contains("skip-transaction"), "{found:?}");
-        edges.passed(7, Lsn(300));
+        edges.note_passed(7, Lsn(300));
         assert!(edges.is_empty());
     }
 
     #[test]
     fn a_schema_change_that_waits_for_a_lock_names_who_has_it() {
         let provider = NodeId(Uuid::from_u128(2));
-        let waits = Failure {
+        let waits = WorkerFailure {
             sqlstate: "55P03".to_owned(),
             ..failure(100)
         };
         let mut edges = StuckEdges::default();
-        edges.note(waits.clone(), Some(provider), Mono(1_000));
+        edges.note_failure(waits.clone(), Some(provider), Mono(1_000));
         edges.note_lock_holders(7, vec!["shop (process 4711, active: SELECT 1)".to_owned()]);
-        edges.note(waits, Some(provider), Mono(6_000));
+        edges.note_failure(waits, Some(provider), Mono(6_000));
         let found = edges.findings(Mono(8_000), "db1", &|_| "db2".to_owned(), &|_| None);
         assert_eq!(found[0].severity, Health::Degraded);
         assert_eq!(
@@ -493,14 +502,14 @@ mod tests {
             ("40P01", "Statement: ALTER TABLE t", false),
             ("53100", "Statement: ALTER TABLE t", false),
         ] {
-            let change = Failure {
+            let change = WorkerFailure {
                 sqlstate: sqlstate.to_owned(),
                 detail: detail.to_owned(),
                 relation: Some("pgaa.schema_change".to_owned()),
                 ..failure(100)
             };
             let mut edges = StuckEdges::default();
-            edges.note(change, Some(provider), Mono(0));
+            edges.note_failure(change, Some(provider), Mono(0));
             let command = &edges.failures("db1", &|_| "db2".to_owned())[&provider].command;
             assert_eq!(command.ends_with("node reinit db1"), offered, "{command}");
             assert_eq!(edges.author_of_failed().is_some(), offered, "{sqlstate}");
@@ -514,8 +523,8 @@ mod tests {
         (commit.origin, commit.relayed_end) = (4, Some(Lsn(5_000)));
         for (stream, author, is_over) in [(100, 4_999, false), (100, 5_000, true), (101, 0, true)] {
             let mut edges = StuckEdges::default();
-            edges.note(relayed.clone(), None, Mono(0));
-            edges.settle(Mono(0), |origin| {
+            edges.note_failure(relayed.clone(), None, Mono(0));
+            edges.forget_recovered(Mono(0), |origin| {
                 Some(Lsn(if origin == 3 { stream } else { author }))
             });
             assert_eq!(edges.is_empty(), is_over, "{stream} {author}");
@@ -526,10 +535,10 @@ mod tests {
     fn an_error_that_is_read_late_is_ignored() {
         let provider = NodeId(Uuid::from_u128(2));
         let mut edges = StuckEdges::default();
-        edges.passed(7, Lsn(300));
-        edges.note(failure(300), Some(provider), Mono(9_100));
+        edges.note_passed(7, Lsn(300));
+        edges.note_failure(failure(300), Some(provider), Mono(9_100));
         assert!(edges.is_empty());
-        edges.note(failure(301), Some(provider), Mono(9_200));
+        edges.note_failure(failure(301), Some(provider), Mono(9_200));
         assert!(!edges.is_empty());
     }
 }

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 /// One of them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Undecided {
+pub struct UndecidedConflict {
     /// Its number on this node.
     pub id: i64,
     /// Who has written the older row.
@@ -29,10 +29,10 @@ pub struct Undecided {
     pub row: Option<RowValues>,
 }
 
-impl Undecided {
+impl UndecidedConflict {
     /// "public.orders (5): v='b' here, v='a' from n2"
     #[must_use]
-    pub fn rows(&self, provider: &str) -> String {
+    pub fn describe_rows(&self, provider: &str) -> String {
         format!(
             "{} ({}): {} here, {} from {provider}",
             self.quoted,
@@ -57,7 +57,7 @@ impl Undecided {
             code: FindingCode::ConflictUndecided.into(),
             text: format!(
                 "nothing more of {provider} is applied here until you have decided a conflict: {}",
-                self.rows(provider)
+                self.describe_rows(provider)
             ),
             command: self.command(),
         }
@@ -68,7 +68,10 @@ impl Undecided {
     pub fn failure(&self, provider: &str) -> ApplyFailure {
         ApplyFailure {
             diverged: None,
-            reason: format!("a conflict waits for a decision: {}", self.rows(provider)),
+            reason: format!(
+                "a conflict waits for a decision: {}",
+                self.describe_rows(provider)
+            ),
             command: self.command(),
             halts: true,
         }

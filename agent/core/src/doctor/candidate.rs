@@ -1,7 +1,7 @@
 //! What a mesh would need of a database that is in none.
 
 use super::{Check, CheckLine, Checkup, DatabaseFacts};
-use crate::guard::in_words;
+use crate::guard::format_size;
 use crate::status::Health;
 
 /// PostgreSQL 15.8 is the first that the agent's sessions work with.
@@ -14,16 +14,16 @@ const SUPPORTED: [u32; 2] = [15, 17];
 #[must_use]
 pub fn of_database(facts: &DatabaseFacts) -> Checkup {
     let checks = [
-        server(facts),
-        settings(facts),
-        databases(facts),
-        facts.keys(),
-        sequences(facts),
-        constraints(facts),
+        check_server(facts),
+        check_settings(facts),
+        check_databases(facts),
+        facts.check_keys(),
+        check_sequences(facts),
+        check_constraints(facts),
         facts.large_objects(),
-        facts.unreplicated(),
+        facts.check_unreplicated(),
         facts.long_transactions(),
-        machines(facts),
+        check_machines(facts),
     ];
     Checkup::new(
         format!("database {} as the first node of a mesh", facts.name),
@@ -31,7 +31,7 @@ pub fn of_database(facts: &DatabaseFacts) -> Checkup {
     )
 }
 
-fn server(facts: &DatabaseFacts) -> Vec<CheckLine> {
+fn check_server(facts: &DatabaseFacts) -> Vec<CheckLine> {
     let mut check = Check::new("server");
     let (major, minor) = (facts.version_num / 10_000, facts.version_num % 10_000);
     let version = format!("PostgreSQL {major}.{minor}");
@@ -63,7 +63,7 @@ fn server(facts: &DatabaseFacts) -> Vec<CheckLine> {
     check.or_ok(format!("{version} is a primary, and has pglogical"))
 }
 
-fn settings(facts: &DatabaseFacts) -> Vec<CheckLine> {
+fn check_settings(facts: &DatabaseFacts) -> Vec<CheckLine> {
     let mut check = Check::new("settings");
     if facts.wrong_settings.count > 0 {
         let text = format!(
@@ -77,7 +77,7 @@ fn settings(facts: &DatabaseFacts) -> Vec<CheckLine> {
     )
 }
 
-fn databases(facts: &DatabaseFacts) -> Vec<CheckLine> {
+fn check_databases(facts: &DatabaseFacts) -> Vec<CheckLine> {
     let mut check = Check::new("databases");
     if facts.other_databases.count > 0 {
         let text = format!(
@@ -92,7 +92,7 @@ fn databases(facts: &DatabaseFacts) -> Vec<CheckLine> {
     check.or_ok("the server has no other database")
 }
 
-fn sequences(facts: &DatabaseFacts) -> Vec<CheckLine> {
+fn check_sequences(facts: &DatabaseFacts) -> Vec<CheckLine> {
     let mut check = Check::new("sequences");
     if facts.sequences.count > 0 {
         let text = format!("each node needs its own values of {}", facts.sequences);
@@ -111,7 +111,7 @@ fn sequences(facts: &DatabaseFacts) -> Vec<CheckLine> {
     check.or_ok("no column gets its values from a sequence")
 }
 
-fn constraints(facts: &DatabaseFacts) -> Vec<CheckLine> {
+fn check_constraints(facts: &DatabaseFacts) -> Vec<CheckLine> {
     let mut check = Check::new("constraints");
     if facts.second_unique.count > 0 {
         let text = format!(
@@ -126,12 +126,12 @@ fn constraints(facts: &DatabaseFacts) -> Vec<CheckLine> {
     check.or_ok("no table has a unique constraint other than its key")
 }
 
-fn machines(facts: &DatabaseFacts) -> Vec<CheckLine> {
+fn check_machines(facts: &DatabaseFacts) -> Vec<CheckLine> {
     let extensions = match facts.extensions.count {
         0 => String::new(),
         _ => format!(", and the extensions {}", facts.extensions.names.join(", ")),
     };
-    let space = in_words(facts.size_bytes.saturating_mul(6) / 5);
+    let space = format_size(facts.size_bytes.saturating_mul(6) / 5);
     Check::new("machines").or_ok(format!(
         "each further node needs {space} of free disk space{extensions}"
     ))

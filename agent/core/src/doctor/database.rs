@@ -2,7 +2,7 @@
 
 use super::{Check, CheckLine};
 use crate::status::Health;
-use crate::unreplicated::{UnreplicatedKind, named};
+use crate::unreplicated::{UnreplicatedKind, abbreviate_names};
 use serde::Deserialize;
 use std::fmt;
 
@@ -29,7 +29,7 @@ impl Names {
 
 impl fmt::Display for Names {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&named(&self.names, self.count, NAMED_MAX))
+        f.write_str(&abbreviate_names(&self.names, self.count, NAMED_MAX))
     }
 }
 
@@ -83,7 +83,7 @@ pub struct DatabaseFacts {
 }
 
 impl DatabaseFacts {
-    pub(super) fn keys(&self) -> Vec<CheckLine> {
+    pub(super) fn check_keys(&self) -> Vec<CheckLine> {
         let mut check = Check::new("keys");
         if let Some(table) = self.keyless.first() {
             check.warn(
@@ -105,7 +105,7 @@ impl DatabaseFacts {
         ))
     }
 
-    pub(super) fn unreplicated(&self) -> Vec<CheckLine> {
+    pub(super) fn check_unreplicated(&self) -> Vec<CheckLine> {
         let mut check = Check::new("unreplicated");
         if let Some(table) = self.unlogged.first() {
             let text = format!(

@@ -2,12 +2,12 @@
 
 use super::database::NAMED_MAX;
 use super::server::compare_settings;
-use super::sites::sites;
+use super::sites::check_sites;
 use super::{Check, CheckLine, Checkup, DatabaseFacts, ServerFacts};
 use crate::clock::ClockVerdict;
-use crate::conflicts::report::{Hot, Suggestion};
+use crate::conflicts::report::{HotSpot, Suggestion};
 use crate::durability::DurabilityPolicy;
-use crate::guard::in_words;
+use crate::guard::format_size;
 use crate::record::EdgeState;
 use crate::sizing::Resources;
 use crate::state::NodeState;
@@ -42,7 +42,7 @@ pub struct MeshFacts<'a> {
     /// What the server may use of this machine.
     pub machine: Resources,
     /// The tables with the most conflicts in the last day.
-    pub hot_tables: Vec<Hot>,
+    pub hot_tables: Vec<HotSpot>,
     /// Comments that would end such conflicts.
     pub suggestions: Vec<Suggestion>,
     /// Does only the home take writes?
@@ -66,29 +66,29 @@ pub fn of_mesh(facts: &MeshFacts<'_>) -> Checkup {
     let senders = report.members.len() as u64;
     let round_trips = report.clock.rows.iter().map(|row| row.round_trip_us);
     let checks = [
-        facts.nodes(),
-        sites(report, &facts.durability),
+        facts.check_nodes(),
+        check_sites(report, &facts.durability),
         facts.status(),
-        database.keys(),
-        facts.observed("sequences").or_ok(
+        database.check_keys(),
+        facts.start_observed_check("sequences").or_ok(
             "this node's ranges overlap with no other node's, and none is running out. Applications that need \
              rising or dense keys, such as Synapse and MediaWiki's updater, need writes.mode = \"home\"",
         ),
-        facts.unreplicated("large_objects", |kind| kind == UnreplicatedKind::LargeObject),
-        facts.unreplicated("unreplicated", |kind| kind != UnreplicatedKind::LargeObject),
+        facts.check_unreplicated("large_objects", |kind| kind == UnreplicatedKind::LargeObject),
+        facts.check_unreplicated("unreplicated", |kind| kind != UnreplicatedKind::LargeObject),
         database.long_transactions(),
-        facts.conflicts(),
+        facts.check_conflicts(),
         server.sender_timeout(round_trips.max()),
         server.decoding_memory(*memory_bytes, senders),
-        server.memory(*memory_bytes, senders, database.size_bytes),
-        server.sizing(facts.machine),
-        facts.settings(),
-        facts.clocks(),
-        facts.slots(),
-        facts.disk(),
-        facts.certificates(),
-        facts.backups(),
-        facts.monitoring(),
+        server.check_memory(*memory_bytes, senders, database.size_bytes),
+        server.check_sizing(facts.machine),
+        facts.check_settings(),
+        facts.check_clocks(),
+        facts.check_slots(),
+        facts.check_disk(),
+        facts.check_certificates(),
+        facts.check_backups(),
+        facts.check_monitoring(),
     ];
     Checkup::new(format!("node {}", report.answered_by.name), checks.concat())
 }
@@ -105,7 +105,7 @@ pub fn of_witness(report: &StatusReport, durability: &DurabilityPolicy) -> Check
             "this witness is {}, and its status shows no problem",
             report.node.state.label()
         )),
-        sites(report, durability),
+        check_sites(report, durability),
     ];
     Checkup::new(
         format!("witness {}", report.answered_by.name),
@@ -138,12 +138,12 @@ fn check_of(finding: &Finding) -> &'static str {
 
 impl MeshFacts<'_> {
     /// A part of the list in `status`. What may hold data that others miss is a problem.
-    fn unreplicated(
+    fn check_unreplicated(
         &self,
         name: &'static str,
         takes: fn(UnreplicatedKind) -> bool,
     ) -> Vec<CheckLine> {
-        let (mut check, mut intended) = (self.observed(name), Vec::new());
+        let (mut check, mut intended) = (self.start_observed_check(name), Vec::new());
         for one in self
             .report
             .tables
@@ -167,7 +167,7 @@ impl MeshFacts<'_> {
     }
 
     /// A check, with the problems of `status` that belong to it.
-    fn check(&self, name: &'static str) -> Check {
+    fn start_check(&self, name: &'static str) -> Check {
         let mut check = Check::new(name);
         for finding in &self.report.findings {
             if finding.severity > Health::Ok && check_of(finding) == name {
@@ -178,8 +178,8 @@ impl MeshFacts<'_> {
     }
 
     /// The same for a check that rests on what only a ready node observes.
-    fn observed(&self, name: &'static str) -> Check {
-        let (mut check, state) = (self.check(name), self.report.node.state);
+    fn start_observed_check(&self, name: &'static str) -> Check {
+        let (mut check, state) = (self.start_check(name), self.report.node.state);
         if state != NodeState::Ready {
             check.add(
                 Health::Ok,
@@ -195,14 +195,14 @@ impl MeshFacts<'_> {
         let working = edges
             .iter()
             .filter(|edge| edge.state == EdgeState::Replicating);
-        self.check("status").or_ok(format!(
+        self.start_check("status").or_ok(format!(
             "{} of {} edges replicate, and status shows no other problem",
             working.count(),
             edges.len()
         ))
     }
 
-    fn clocks(&self) -> Vec<CheckLine> {
+    fn check_clocks(&self) -> Vec<CheckLine> {
         let own = match self.report.node.clock.verdict {
             ClockVerdict::Synchronized => "this clock is synchronized",
             ClockVerdict::Drifting | ClockVerdict::Unsynchronized => {
@@ -216,7 +216,7 @@ impl MeshFacts<'_> {
             .rows
             .iter()
             .map(|row| row.offset_us.unsigned_abs());
-        self.check("clocks").or_ok(match offsets.max() {
+        self.start_check("clocks").or_ok(match offsets.max() {
             Some(most) => format!(
                 "{own}; the largest offset between two nodes is {:.1} ms",
                 most as f64 / 1e3
@@ -225,7 +225,7 @@ impl MeshFacts<'_> {
         })
     }
 
-    fn nodes(&self) -> Vec<CheckLine> {
+    fn check_nodes(&self) -> Vec<CheckLine> {
         let (mut check, count) = (
             Check::new("nodes"),
             self.report.members.len() + self.report.witnesses.len(),
@@ -242,13 +242,13 @@ impl MeshFacts<'_> {
         ))
     }
 
-    fn conflicts(&self) -> Vec<CheckLine> {
+    fn check_conflicts(&self) -> Vec<CheckLine> {
         let mut check = Check::new("conflicts");
         let hot = self
             .hot_tables
             .iter()
             .filter(|hot| hot.conflicts >= CONFLICTS_MAX && !self.has_one_writer);
-        for Hot { name, conflicts } in hot {
+        for HotSpot { name, conflicts } in hot {
             let merges = self
                 .suggestions
                 .iter()
@@ -270,8 +270,8 @@ impl MeshFacts<'_> {
         ))
     }
 
-    fn settings(&self) -> Vec<CheckLine> {
-        let mut check = self.observed("settings");
+    fn check_settings(&self) -> Vec<CheckLine> {
+        let mut check = self.start_observed_check("settings");
         let mut servers = vec![(self.report.answered_by.name.as_str(), &self.server)];
         for (name, other) in &self.others {
             match other {
@@ -286,14 +286,14 @@ impl MeshFacts<'_> {
         check.or_ok("this server's settings suit replication, and those set in files are the same on all nodes")
     }
 
-    fn slots(&self) -> Vec<CheckLine> {
-        let mut check = self.check("slots");
+    fn check_slots(&self) -> Vec<CheckLine> {
+        let mut check = self.start_check("slots");
         for slot in &self.server.idle_slots {
             check.warn(
                 format!(
                     "nobody reads {}, which doesn't belong to the mesh and retains {}",
                     slot.name,
-                    in_words(slot.retained_bytes)
+                    format_size(slot.retained_bytes)
                 ),
                 format!("SELECT pg_drop_replication_slot('{}')", slot.name),
             );
@@ -306,19 +306,19 @@ impl MeshFacts<'_> {
             .max();
         check.or_ok(most.map_or_else(
             || "no slot of an edge is measured yet".to_owned(),
-            |most| format!("no slot of an edge retains more than {}", in_words(most)),
+            |most| format!("no slot of an edge retains more than {}", format_size(most)),
         ))
     }
 
-    fn disk(&self) -> Vec<CheckLine> {
-        let mut check = self.check("disk");
+    fn check_disk(&self) -> Vec<CheckLine> {
+        let mut check = self.start_check("disk");
         let Some(disk) = self.report.node.wal_disk else {
             return check.or_ok("not measured yet");
         };
         let state = format!(
             "{} of {} are free",
-            in_words(disk.free_bytes),
-            in_words(disk.total_bytes)
+            format_size(disk.free_bytes),
+            format_size(disk.total_bytes)
         );
         if check.problems.is_empty() && disk.free_bytes < disk.total_bytes / 5 {
             check.warn(
@@ -329,7 +329,7 @@ impl MeshFacts<'_> {
         check.or_ok(state)
     }
 
-    fn certificates(&self) -> Vec<CheckLine> {
+    fn check_certificates(&self) -> Vec<CheckLine> {
         let mut check = Check::new("certificates");
         let Some(expires) = self.report.node.certificate_expires else {
             check.warn(
@@ -355,8 +355,8 @@ impl MeshFacts<'_> {
         check.or_ok(state)
     }
 
-    fn backups(&self) -> Vec<CheckLine> {
-        let mut check = self.check("backups");
+    fn check_backups(&self) -> Vec<CheckLine> {
+        let mut check = self.start_check("backups");
         let Some(backup) = &self.report.backup else {
             check.warn(
                 "there are no backups, and replication spreads a wrong DELETE to all nodes",
@@ -384,7 +384,7 @@ impl MeshFacts<'_> {
         check.or_ok(format!("they cover the last {reach}, {gaps}"))
     }
 
-    fn monitoring(&self) -> Vec<CheckLine> {
+    fn check_monitoring(&self) -> Vec<CheckLine> {
         let mut check = Check::new("monitoring");
         if self.scrape_age.is_none_or(|age| age > SCRAPE_AGE_MAX) {
             check.warn(

@@ -1,8 +1,8 @@
 //! Checks of a server's settings against its machine, its network and its load.
 
 use super::{Check, CheckLine};
-use crate::guard::in_words;
-use crate::sizing::{Resources, SizedParameter, sized};
+use crate::guard::format_size;
+use crate::sizing::{Resources, SizedParameter, sized_parameters};
 use crate::status::Health;
 use serde::Deserialize;
 use std::collections::BTreeMap;
@@ -46,11 +46,11 @@ pub struct ServerFacts {
     pub settings: BTreeMap<String, (String, bool)>,
 }
 
-fn set(name: &str, value: &str) -> String {
+fn config_set_command(name: &str, value: &str) -> String {
     format!("pgaa-agent config set {name}={value}")
 }
 
-fn megabytes(bytes: u64) -> String {
+fn format_megabytes(bytes: u64) -> String {
     format!("{}MB", (bytes >> 20).max(1))
 }
 
@@ -71,7 +71,10 @@ impl ServerFacts {
         };
         if timeout_ms != 0 && timeout_ms < needed_s * 1000 {
             let text = format!("{state}: streams can be interrupted");
-            check.warn(text, set("wal_sender_timeout", &format!("{needed_s}s")));
+            check.warn(
+                text,
+                config_set_command("wal_sender_timeout", &format!("{needed_s}s")),
+            );
         }
         check.or_ok(if timeout_ms == 0 {
             "off".to_owned()
@@ -85,15 +88,15 @@ impl ServerFacts {
         let have = self.logical_decoding_work_mem_bytes;
         let state = format!(
             "with {}, {} of {} were spilled to disk",
-            in_words(have),
-            in_words(self.spilled_bytes),
-            in_words(self.decoded_bytes)
+            format_size(have),
+            format_size(self.spilled_bytes),
+            format_size(self.decoded_bytes)
         );
         if self.spilled_bytes > self.decoded_bytes / SPILLED_PART {
             let average = self.spilled_bytes / self.spilled_transactions.max(1);
             let wanted = (2 * average.max(have)).next_power_of_two().max(1 << 20);
             let remedy = match wanted * senders <= memory_bytes / 4 {
-                true => set("logical_decoding_work_mem", &megabytes(wanted)),
+                true => config_set_command("logical_decoding_work_mem", &format_megabytes(wanted)),
                 false => "write in smaller transactions".to_owned(),
             };
             check.warn(
@@ -105,14 +108,17 @@ impl ServerFacts {
     }
 
     /// Parameters that still have the values of `initdb`. It warns if that leaves most of the memory unused.
-    pub(super) fn sizing(&self, machine: Resources) -> Vec<CheckLine> {
+    pub(super) fn check_sizing(&self, machine: Resources) -> Vec<CheckLine> {
         let mut check = Check::new("sizing");
         let is_stock = |it: &SizedParameter| {
             self.settings
                 .get(it.name)
                 .is_some_and(|(value, _)| *value == it.stock)
         };
-        let stock: Vec<SizedParameter> = sized(machine).into_iter().filter(is_stock).collect();
+        let stock: Vec<SizedParameter> = sized_parameters(machine)
+            .into_iter()
+            .filter(is_stock)
+            .collect();
         if !stock.is_empty() {
             let is_wasteful = stock.iter().any(|it| it.name == "shared_buffers")
                 && self.shared_buffers_bytes < machine.memory_bytes / 16;
@@ -129,7 +135,7 @@ impl ServerFacts {
                 },
                 format!(
                     "not sized for {} of memory and {} processors: {}",
-                    in_words(machine.memory_bytes),
+                    format_size(machine.memory_bytes),
                     machine.processors,
                     names.join(", ")
                 ),
@@ -142,17 +148,17 @@ impl ServerFacts {
         check.or_ok("memory, WAL and workers are sized for this machine, or set by you")
     }
 
-    pub(super) fn memory(
+    pub(super) fn check_memory(
         &self,
         memory_bytes: u64,
         senders: u64,
         database_bytes: u64,
     ) -> Vec<CheckLine> {
         let mut check = Check::new("memory");
-        let (buffers, machine) = (self.shared_buffers_bytes, in_words(memory_bytes));
+        let (buffers, machine) = (self.shared_buffers_bytes, format_size(memory_bytes));
         let usual = format!(
             "pgaa-agent config set shared_buffers={}; then pgaa-agent cluster restart",
-            megabytes(memory_bytes / 4)
+            format_megabytes(memory_bytes / 4)
         );
         let peak = buffers
             + self.max_connections * self.work_mem_bytes
@@ -160,12 +166,12 @@ impl ServerFacts {
             + senders * self.logical_decoding_work_mem_bytes;
         let state = format!(
             "buffers, sessions, vacuum and decoding can take {} of {machine}",
-            in_words(peak)
+            format_size(peak)
         );
         if buffers > memory_bytes / 4 * 3 {
             check.add(
                 Health::Critical,
-                format!("shared_buffers takes {} of {machine}", in_words(buffers)),
+                format!("shared_buffers takes {} of {machine}", format_size(buffers)),
                 usual,
             );
         } else if peak > memory_bytes {
@@ -173,7 +179,7 @@ impl ServerFacts {
         } else if buffers < memory_bytes / 16 && buffers < database_bytes {
             let text = format!(
                 "shared_buffers has {} of {machine}, less than the database",
-                in_words(buffers)
+                format_size(buffers)
             );
             check.warn(text, usual);
         }

@@ -7,7 +7,7 @@ use crate::status::{Health, MemberReport, StatusReport};
 use std::collections::BTreeSet;
 
 /// One line for each site that has a server.
-pub(super) fn sites(report: &StatusReport, durability: &DurabilityPolicy) -> Vec<CheckLine> {
+pub(super) fn check_sites(report: &StatusReport, durability: &DurabilityPolicy) -> Vec<CheckLine> {
     let mut check = Check::new("sites");
     let sites: BTreeSet<&str> = report
         .members

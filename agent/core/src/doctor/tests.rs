@@ -63,7 +63,7 @@ fn memory_settings_must_fit_the_machine() {
         (64 * GB, GB, Health::Ok),
         (64 * GB, 100 * GB, Health::Degraded),
     ] {
-        let lines = server().memory(memory_bytes, 8, database_bytes);
+        let lines = server().check_memory(memory_bytes, 8, database_bytes);
         assert_eq!(only(&lines).0, severity, "{lines:?}");
     }
 }

@@ -483,7 +483,7 @@ fn choose_source<H: JoinHost>(
     let (reach, roster) = (host.reach(), host.roster()?);
     yield_to_refused(host, &roster)?;
     // What it still gets of a removed node after the hand-over would never reach this one.
-    if let Some((member, gone)) = crate::plan::follower_of_the_gone(&roster) {
+    if let Some((member, gone)) = crate::plan::follower_of_removed(&roster) {
         let (member, gone) = (roster.name_of(member), roster.name_of(gone));
         return Err(JoinFailure(format!(
             "{member} still subscribes to {gone}, which was removed"

@@ -318,7 +318,7 @@ fn copied_from(
             ),
         );
     }
-    if let Some(places) = untrusted::summary(&theirs.untrusted_code) {
+    if let Some(places) = untrusted::summarize_untrusted(&theirs.untrusted_code) {
         problem(
             format!("{name} has code that this node would run as superuser: {places}"),
             untrusted::REMEDY,

@@ -1,17 +1,17 @@
 //! What `status` says will happen to a member that doesn't answer.
 
-use super::{View, reach, slots};
+use super::{View, reach_of, slots};
 use crate::ids::NodeId;
 use crate::observed::Reach;
 use crate::quorum::is_majority;
 use crate::status::{Finding, FindingCode, Health};
 
-pub(super) fn finding(view: &View<'_>, member: NodeId) -> Finding {
+pub(super) fn absence_finding(view: &View<'_>, member: NodeId) -> Finding {
     let name = view.roster.name_of(member);
     let everyone = view.roster.everyone();
     let down = everyone
         .iter()
-        .filter(|it| reach(view.inputs, **it) == Reach::Down);
+        .filter(|it| reach_of(view.inputs, **it) == Reach::Down);
     let has_majority = is_majority(everyone.len().saturating_sub(down.count()), everyone.len());
     let fate = if slots::is_lost(view, member) {
         "this node no longer retains WAL for it, so it is resynchronised when it is back"

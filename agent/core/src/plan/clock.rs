@@ -2,8 +2,8 @@
 //! yet, and whether load balancers should avoid it. A running node is only warned about.
 
 use super::Inputs;
-use crate::clock::consensus::{Consensus, Rated, apart, consensus};
-use crate::clock::distrust::{Pair, ordered};
+use crate::clock::consensus::{Consensus, MeasuredClock, excessive_skew_us, find_consensus};
+use crate::clock::distrust::{Pair, ordered_pair};
 use crate::clock::interval::Interval;
 use crate::clock::{ClockCause, ClockReading, ClockSource, ClockVerdict, PairReading};
 use crate::ids::NodeId;
@@ -46,57 +46,57 @@ impl ClockBlock {
     }
 }
 
-fn own(inputs: &Inputs<'_>) -> Rated {
-    Rated {
+fn own_clock(inputs: &Inputs<'_>) -> MeasuredClock {
+    MeasuredClock {
         at: Interval::point(0),
         tolerance_us: inputs.policy.clock.tolerance_us(0),
     }
 }
 
-fn rated(inputs: &Inputs<'_>, pair: &PairReading) -> Rated {
-    Rated {
+fn peer_clock(inputs: &Inputs<'_>, pair: &PairReading) -> MeasuredClock {
+    MeasuredClock {
         at: pair.interval(),
         tolerance_us: inputs.policy.clock.tolerance_us(pair.round_trip_us),
     }
 }
 
 /// The clocks of these nodes, as far as they were measured lately, against this node's.
-fn measured<'a>(
+fn measured_clocks<'a>(
     inputs: &Inputs<'_>,
     nodes: impl IntoIterator<Item = &'a NodeId>,
-) -> BTreeMap<NodeId, Rated> {
+) -> BTreeMap<NodeId, MeasuredClock> {
     let clock = &inputs.observed.clock;
     let others = nodes.into_iter().filter(|node| **node != inputs.me);
     others
-        .filter_map(|node| Some((*node, rated(inputs, clock.fresh(*node)?))))
+        .filter_map(|node| Some((*node, peer_clock(inputs, clock.fresh_reading(*node)?))))
         .collect()
 }
 
 /// Every clock of the mesh that can be compared, this node's among them.
-fn everybody(inputs: &Inputs<'_>, roster: &Roster) -> BTreeMap<NodeId, Rated> {
-    let mut clocks = measured(inputs, &roster.members());
-    clocks.insert(inputs.me, own(inputs));
+fn all_clocks(inputs: &Inputs<'_>, roster: &Roster) -> BTreeMap<NodeId, MeasuredClock> {
+    let mut clocks = measured_clocks(inputs, &roster.members());
+    clocks.insert(inputs.me, own_clock(inputs));
     clocks
 }
 
 /// How far the clocks of all pairs are apart, by whoever of the two has measured it, this node's
 /// own measurements first.
 #[must_use]
-pub fn pairs(inputs: &Inputs<'_>) -> BTreeMap<Pair, Rated> {
+pub fn pair_offsets(inputs: &Inputs<'_>) -> BTreeMap<Pair, MeasuredClock> {
     let mut all = BTreeMap::new();
     let Some(roster) = inputs.roster else {
         return all;
     };
     let members = roster.members();
     let mut add = |from: NodeId, to: NodeId, pair: &PairReading| {
-        let mut seen = rated(inputs, pair);
+        let mut seen = peer_clock(inputs, pair);
         if from > to {
             seen.at = Interval::around(pair.offset_us.saturating_neg(), pair.error_us);
         }
-        all.entry(ordered(from, to)).or_insert(seen);
+        all.entry(ordered_pair(from, to)).or_insert(seen);
     };
     for node in &members {
-        if let Some(pair) = inputs.observed.clock.fresh(*node) {
+        if let Some(pair) = inputs.observed.clock.fresh_reading(*node) {
             add(inputs.me, *node, pair);
         }
     }
@@ -116,13 +116,13 @@ pub fn odd_clocks(inputs: &Inputs<'_>) -> BTreeSet<NodeId> {
     let Some(roster) = inputs.roster else {
         return BTreeSet::new();
     };
-    let clocks = everybody(inputs, roster);
-    consensus(&clocks).odd(&clocks)
+    let clocks = all_clocks(inputs, roster);
+    find_consensus(&clocks).outliers(&clocks)
 }
 
 /// Those with whose clocks this node's has to agree before it takes part; `None` when it takes
 /// part already, or needn't ask.
-fn judges(inputs: &Inputs<'_>, roster: &Roster) -> Option<BTreeSet<NodeId>> {
+fn reference_nodes(inputs: &Inputs<'_>, roster: &Roster) -> Option<BTreeSet<NodeId>> {
     let counts: &dyn Fn(&NodeRecord) -> bool = match inputs.lifecycle.stage {
         Stage::Founding => &|record| roster.decree.member(record.node).is_some(),
         Stage::Joining(JoinPhase::Leasing) => &|record| takes_part(record) == Some(true),
@@ -142,10 +142,10 @@ fn judges(inputs: &Inputs<'_>, roster: &Roster) -> Option<BTreeSet<NodeId>> {
 
 /// What the clocks have against this node's taking part.
 #[must_use]
-pub fn gate(inputs: &Inputs<'_>) -> Option<ClockBlock> {
+pub fn clock_block(inputs: &Inputs<'_>) -> Option<ClockBlock> {
     let roster = inputs.roster?;
-    let judges = judges(inputs, roster)?;
-    let clocks = measured(inputs, &judges);
+    let judges = reference_nodes(inputs, roster)?;
+    let clocks = measured_clocks(inputs, &judges);
     let lacking: Vec<String> = judges
         .iter()
         .filter(|node| {
@@ -158,14 +158,14 @@ pub fn gate(inputs: &Inputs<'_>) -> Option<ClockBlock> {
         let text = format!("the clocks of {} to be compared", lacking.join(", "));
         return Some(ClockBlock::Unmeasured(text));
     }
-    let found = consensus(&clocks);
-    if found.admits(&own(inputs)) {
+    let found = find_consensus(&clocks);
+    if found.admits(&own_clock(inputs)) {
         return None;
     }
-    let ahead = found.distance_us(&own(inputs));
+    let ahead = found.distance_us(&own_clock(inputs));
     let text = format!(
         "this node's clock to agree with the mesh: it is {} the clocks of {} of {} other nodes; check: {}",
-        distance(ahead),
+        describe_offset(ahead),
         found.agree,
         judges.len(),
         inputs.observed.clock.local.source.command()
@@ -174,13 +174,13 @@ pub fn gate(inputs: &Inputs<'_>) -> Option<ClockBlock> {
 }
 
 /// "5.0 s ahead of", "12.5 ms behind".
-fn distance(us: i64) -> String {
+fn describe_offset(us: i64) -> String {
     let way = if us < 0 { "behind" } else { "ahead of" };
-    format!("{} {way}", span(us.unsigned_abs()))
+    format!("{} {way}", format_span(us.unsigned_abs()))
 }
 
 /// "0.2 ms", "5.0 s".
-fn span(us: u64) -> String {
+fn format_span(us: u64) -> String {
     if us < 999_950 {
         format!("{:.1} ms", us as f64 / 1e3)
     } else {
@@ -190,16 +190,17 @@ fn span(us: u64) -> String {
 
 /// Why load balancers should avoid this node although it takes writes: strict mode only.
 #[must_use]
-pub fn withheld(inputs: &Inputs<'_>) -> Option<String> {
+pub fn unready_reason(inputs: &Inputs<'_>) -> Option<String> {
     if !inputs.policy.clock.strict || inputs.lifecycle.stage != Stage::Ready {
         return None;
     }
     let roster = inputs.roster?;
-    let clocks = everybody(inputs, roster);
-    let found = consensus(&clocks);
+    let clocks = all_clocks(inputs, roster);
+    let found = find_consensus(&clocks);
     let me = clocks.get(&inputs.me)?;
-    let alone = found.majority().is_none() && clocks.values().any(|c| apart(me, c).is_some());
-    if alone || found.odd(&clocks).contains(&inputs.me) {
+    let alone =
+        found.majority().is_none() && clocks.values().any(|c| excessive_skew_us(me, c).is_some());
+    if alone || found.outliers(&clocks).contains(&inputs.me) {
         return Some("clock.strict: its clock does not agree with the mesh".to_owned());
     }
     match inputs.observed.clock.local.verdict {
@@ -212,18 +213,18 @@ pub fn withheld(inputs: &Inputs<'_>) -> Option<String> {
 
 /// Everything that is wrong with the clocks, as seen from here.
 #[must_use]
-pub fn findings(inputs: &Inputs<'_>) -> Vec<Finding> {
+pub fn clock_findings(inputs: &Inputs<'_>) -> Vec<Finding> {
     if inputs.policy.is_witness {
         // It stamps no commit.
         return Vec::new();
     }
-    let mut findings: Vec<Finding> = local(inputs).into_iter().collect();
+    let mut findings: Vec<Finding> = local_source_finding(inputs).into_iter().collect();
     let Some(roster) = inputs.roster else {
         return findings;
     };
-    let clocks = everybody(inputs, roster);
-    let found = consensus(&clocks);
-    let odd = found.odd(&clocks);
+    let clocks = all_clocks(inputs, roster);
+    let found = find_consensus(&clocks);
+    let odd = found.outliers(&clocks);
     let view = ComparedClocks {
         inputs,
         roster,
@@ -231,8 +232,8 @@ pub fn findings(inputs: &Inputs<'_>) -> Vec<Finding> {
         found: &found,
     };
     findings.extend(odd.iter().filter_map(|node| view.odd_one(*node)));
-    findings.extend(view.apart(&odd));
-    findings.extend(view.sources(&odd));
+    findings.extend(view.skew_findings(&odd));
+    findings.extend(view.source_findings(&odd));
     findings
 }
 
@@ -245,7 +246,7 @@ fn one_machine(roster: &Roster) -> bool {
 
 /// What the node's own source says. Last-update-wins needs clocks that agree with one another, not with
 /// true time: where there is one clock, a missing source is no problem.
-fn local(inputs: &Inputs<'_>) -> Option<Finding> {
+fn local_source_finding(inputs: &Inputs<'_>) -> Option<Finding> {
     if inputs.roster.is_some_and(one_machine) {
         return None;
     }
@@ -265,8 +266,8 @@ fn local(inputs: &Inputs<'_>) -> Option<Finding> {
         (ClockVerdict::Drifting, ClockCause::Error | ClockCause::None | ClockCause::NoSource) => {
             format!(
                 "the clock can be wrong by {}, more than the {} of clock.max_error_ms",
-                span(clock.error_us.unwrap_or(0)),
-                span(inputs.policy.clock.error_us_max())
+                format_span(clock.error_us.unwrap_or(0)),
+                format_span(inputs.policy.clock.error_us_max())
             )
         }
     };
@@ -282,12 +283,12 @@ fn local(inputs: &Inputs<'_>) -> Option<Finding> {
 struct ComparedClocks<'a> {
     inputs: &'a Inputs<'a>,
     roster: &'a Roster,
-    clocks: &'a BTreeMap<NodeId, Rated>,
+    clocks: &'a BTreeMap<NodeId, MeasuredClock>,
     found: &'a Consensus,
 }
 
 impl ComparedClocks<'_> {
-    fn whose(&self, node: NodeId) -> String {
+    fn possessive_name(&self, node: NodeId) -> String {
         if node == self.inputs.me {
             "this node's clock".to_owned()
         } else {
@@ -333,7 +334,7 @@ impl ComparedClocks<'_> {
             format!(
                 "; its own time source ({}) claims an accuracy of {}, and must be wrong",
                 reading.source.label(),
-                span(reading.error_us.unwrap_or(0))
+                format_span(reading.error_us.unwrap_or(0))
             )
         });
         Some(Finding {
@@ -341,10 +342,10 @@ impl ComparedClocks<'_> {
             code: FindingCode::ClockOdd.into(),
             text: format!(
                 "{} is {} the {} others that agree (give or take {}): {effect}{}",
-                self.whose(node),
-                distance(ahead),
+                self.possessive_name(node),
+                describe_offset(ahead),
                 self.found.agree,
-                span(clock.at.error_us()),
+                format_span(clock.at.error_us()),
                 source.unwrap_or_default()
             ),
             command: self.command(node),
@@ -352,7 +353,7 @@ impl ComparedClocks<'_> {
     }
 
     /// Pairs that are too far apart, where no majority says who is wrong.
-    fn apart(&self, odd: &BTreeSet<NodeId>) -> Vec<Finding> {
+    fn skew_findings(&self, odd: &BTreeSet<NodeId>) -> Vec<Finding> {
         let settled: Vec<&NodeId> = self.clocks.keys().filter(|n| !odd.contains(n)).collect();
         let mut findings = Vec::new();
         for (index, one) in settled.iter().enumerate() {
@@ -360,15 +361,17 @@ impl ComparedClocks<'_> {
                 let (Some(a), Some(b)) = (self.clocks.get(one), self.clocks.get(other)) else {
                     continue;
                 };
-                let Some(least) = apart(a, b) else { continue };
+                let Some(least) = excessive_skew_us(a, b) else {
+                    continue;
+                };
                 findings.push(Finding {
                     severity: Health::Critical,
                     code: FindingCode::ClockApart.into(),
                     text: format!(
                         "{} and {} differ by at least {}, and no majority shows which is wrong",
-                        self.whose(**one),
-                        self.whose(**other),
-                        span(least)
+                        self.possessive_name(**one),
+                        self.possessive_name(**other),
+                        format_span(least)
                     ),
                     command: self.suspect_command(**one, **other),
                 });
@@ -394,8 +397,8 @@ impl ComparedClocks<'_> {
 
     /// Sources of time that contradict one another although nobody's clock is off yet: true time,
     /// as each node's source has it, against this node's clock.
-    fn sources(&self, odd: &BTreeSet<NodeId>) -> Vec<Finding> {
-        let claim = |node: &NodeId, clock: &Rated| {
+    fn source_findings(&self, odd: &BTreeSet<NodeId>) -> Vec<Finding> {
+        let claim = |node: &NodeId, clock: &MeasuredClock| {
             let reading = self.reading(*node)?;
             let beyond = reading
                 .error_us?
@@ -404,7 +407,7 @@ impl ComparedClocks<'_> {
                 ClockVerdict::Synchronized | ClockVerdict::Drifting => true,
                 ClockVerdict::Unknown | ClockVerdict::Unsynchronized => false,
             };
-            follows.then(|| Rated {
+            follows.then(|| MeasuredClock {
                 at: clock
                     .at
                     .shifted(reading.offset_us.saturating_neg())
@@ -412,13 +415,13 @@ impl ComparedClocks<'_> {
                 tolerance_us: SOURCES_SLACK_US,
             })
         };
-        let claims: BTreeMap<NodeId, Rated> = self
+        let claims: BTreeMap<NodeId, MeasuredClock> = self
             .clocks
             .iter()
             .filter_map(|(node, clock)| Some((*node, claim(node, clock)?)))
             .collect();
-        let found = consensus(&claims);
-        let contradicted = found.odd(&claims);
+        let found = find_consensus(&claims);
+        let contradicted = found.outliers(&claims);
         let mut findings = Vec::new();
         for node in contradicted.difference(odd) {
             let (Some(claim), Some(reading)) = (claims.get(node), self.reading(*node)) else {
@@ -429,9 +432,9 @@ impl ComparedClocks<'_> {
                 code: FindingCode::ClockSource.into(),
                 text: format!(
                     "{} follows a time source ({}) that is {} those of {} other nodes",
-                    self.whose(*node),
+                    self.possessive_name(*node),
                     reading.source.label(),
-                    distance(found.distance_us(claim)),
+                    describe_offset(found.distance_us(claim)),
                     found.agree
                 ),
                 command: self.command(*node),

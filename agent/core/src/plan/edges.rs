@@ -1,10 +1,10 @@
 //! This node's own subscriptions: it alone creates, enables, kicks and drops them.
 
-use super::history::distrusted;
+use super::history::distrust_reason;
 use super::late::is_pending;
 use super::relays::Inbound;
-use super::resync::{Loss, diverged, has_diverged, loss};
-use super::{HEARTBEAT_FRESH, Inputs, Plan, View, reach, spools};
+use super::resync::{Loss, assess_loss, diverged_end, has_diverged};
+use super::{HEARTBEAT_FRESH, Inputs, Plan, View, reach_of, spools};
 use crate::action::Action;
 use crate::beats;
 use crate::ids::{DataEpoch, Lsn, NodeId, subscription_name};
@@ -81,13 +81,13 @@ pub(super) fn create_and_keep(view: &View<'_>, plan: &mut Plan) {
     for (provider, record) in desired_providers(view.inputs.me, stage, view.roster) {
         let peer = (provider, record.epoch);
         match subscription_to(view.postgres, view.me(), peer) {
-            None => create(view, plan, peer),
-            Some((name, facts)) => keep(view, plan, record, name, facts),
+            None => plan_new_subscription(view, plan, peer),
+            Some((name, facts)) => plan_existing_subscription(view, plan, record, name, facts),
         }
     }
 }
 
-fn create(view: &View<'_>, plan: &mut Plan, provider: (NodeId, DataEpoch)) {
+fn plan_new_subscription(view: &View<'_>, plan: &mut Plan, provider: (NodeId, DataEpoch)) {
     let stage = view.inputs.lifecycle.stage;
     let may_create = match stage {
         // The provider is empty, or holds a slot for us since before it took writes.
@@ -108,11 +108,11 @@ fn create(view: &View<'_>, plan: &mut Plan, provider: (NodeId, DataEpoch)) {
         return;
     }
     let record = view.roster.records.get(&provider.0);
-    if record.is_some_and(|record| distrusted(view.inputs, record).is_some()) {
+    if record.is_some_and(|record| distrust_reason(view.inputs, record).is_some()) {
         return;
     }
     let is_late = record.is_some_and(|record| record.late.joined_without.contains(&view.inputs.me));
-    if reach(view.inputs, provider.0) == Reach::Down && !is_late {
+    if reach_of(view.inputs, provider.0) == Reach::Down && !is_late {
         let text = format!("{} to answer", view.roster.name_of(provider.0));
         plan.waiting.push(WaitingOn::new("peer", text));
         return;
@@ -124,7 +124,7 @@ fn create(view: &View<'_>, plan: &mut Plan, provider: (NodeId, DataEpoch)) {
     });
 }
 
-fn keep(
+fn plan_existing_subscription(
     view: &View<'_>,
     plan: &mut Plan,
     record: &NodeRecord,
@@ -140,12 +140,12 @@ fn keep(
         matches!(facts.order.route, Route::Relayed(_))
             .then(|| "a peer relays its changes".to_owned())
     };
-    if let Some(because) = distrusted(view.inputs, record)
+    if let Some(reason) = distrust_reason(view.inputs, record)
         .or_else(undecided)
         .or_else(relayed)
     {
-        let because = format!("{}: {because}", record.name);
-        return spools::wind_down(view, plan, provider, (name, facts), because);
+        let reason = format!("{}: {reason}", record.name);
+        return spools::wind_down(view, plan, provider, (name, facts), reason);
     }
     if let Some(dsn) = view.inputs.dsns.get(&provider)
         && *dsn != facts.dsn
@@ -177,27 +177,27 @@ fn keep(
         return;
     }
     let (receiver, subscription) = (facts.order.receiver, name.to_owned());
-    if reach(view.inputs, provider) != Reach::Up {
+    if reach_of(view.inputs, provider) != Reach::Up {
         return;
     }
-    let silence = silence(view, provider, name, facts);
-    if let Some(because) = silence.filter(|_| receiver.runs && receiver.has_backlog) {
+    let silence = silence_reason(view, provider, name, facts);
+    if let Some(reason) = silence.filter(|_| receiver.runs && receiver.has_backlog) {
         plan.actions.push(Action::ReconnectReceiver {
             provider,
             subscription,
-            because,
+            reason,
         });
-    } else if let Some(because) = silence.or_else(|| outage(view, name)) {
+    } else if let Some(reason) = silence.or_else(|| outage_reason(view, name)) {
         plan.actions.push(Action::KickSubscription {
             provider,
             subscription,
-            because,
+            reason,
         });
     }
 }
 
 /// Why the connection of an enabled subscription counts as lost, if it does.
-fn silence(
+fn silence_reason(
     view: &View<'_>,
     provider: NodeId,
     name: &str,
@@ -227,14 +227,14 @@ fn silence(
             return Some("it was unreachable, and its stream has been silent since");
         }
     }
-    let is_silent =
-        !spools::report(receiver).is_receiving && silent_since_start(view.inputs, provider, name);
+    let is_silent = !spools::spool_report(receiver).is_receiving
+        && silent_since_start(view.inputs, provider, name);
     (facts.worker && kicked.is_none() && is_silent)
         .then_some("it has delivered nothing since the agent started")
 }
 
 /// Why an enabled subscription should get a worker now, if it should.
-fn outage(view: &View<'_>, name: &str) -> Option<&'static str> {
+fn outage_reason(view: &View<'_>, name: &str) -> Option<&'static str> {
     let Inputs { now, memory, .. } = *view.inputs;
     let (down_since, kicked) = (memory.down_since.get(name)?, memory.kicked.get(name));
     if now.since(*down_since) < DOWN_BEFORE_KICK {
@@ -254,12 +254,12 @@ fn outage(view: &View<'_>, name: &str) -> Option<&'static str> {
 /// reconnected once: a large transaction is silent as well, and must not start over again and
 /// again. A connection that was made since is watched from its beginning.
 fn silent_since_start(inputs: &Inputs<'_>, provider: NodeId, subscription: &str) -> bool {
-    let Some((looked, inherited)) = &inputs.memory.inherited else {
+    let Some((read_at, inherited)) = &inputs.memory.inherited else {
         return false;
     };
     let heard = inputs.memory.heartbeats.get(&provider);
-    let silent = heard.is_none_or(|(_, _, at)| at <= looked);
-    silent && inherited.contains(subscription) && inputs.now.since(*looked) >= HEARTBEAT_FRESH
+    let silent = heard.is_none_or(|(_, _, at)| at <= read_at);
+    silent && inherited.contains(subscription) && inputs.now.since(*read_at) >= HEARTBEAT_FRESH
 }
 
 /// Does a node that makes its edges wait for this one to see its first heartbeat? It comes in no
@@ -275,7 +275,7 @@ pub fn awaits_joiner(inputs: &Inputs<'_>) -> bool {
             && record.node != inputs.me
             && record.state == NodeState::Joining
             && record.phase >= Some(JoinPhase::Linking)
-            && reach(inputs, record.node) == Reach::Up
+            && reach_of(inputs, record.node) == Reach::Up
             && edge_report(inputs, record).state != EdgeState::Replicating
     })
 }
@@ -360,8 +360,8 @@ fn edge_report(inputs: &Inputs<'_>, record: &NodeRecord) -> EdgeReport {
     let slot_there = record.slots_for.contains(&inputs.me);
     // Else the provider's word of its slots is another by now.
     let vouched =
-        heartbeat.is_none_or(|h| beats::series(h.number) <= beats::series(record.heartbeat));
-    let beats = Beats { fresh, vouched };
+        heartbeat.is_none_or(|h| beats::series_of(h.number) <= beats::series_of(record.heartbeat));
+    let beats = HeartbeatEvidence { fresh, vouched };
     let (state, detail) = match has_diverged(inputs, record) {
         true => (
             EdgeState::NeedsResync,
@@ -372,11 +372,11 @@ fn edge_report(inputs: &Inputs<'_>, record: &NodeRecord) -> EdgeReport {
         }
         false => subscription
             .filter(|_| slot_there)
-            .and_then(|(name, _)| super::gaps::judge(inputs, postgres, name))
-            .unwrap_or_else(|| judge(facts, slot_there, record.state, beats)),
+            .and_then(|(name, _)| super::gaps::gap_state(inputs, postgres, name))
+            .unwrap_or_else(|| classify_edge(facts, slot_there, record.state, beats)),
     };
     // Whatever arrives, and while it is still enabled: there is a gap behind it.
-    let distrusted = distrusted(inputs, record).filter(|_| state != EdgeState::Missing);
+    let distrusted = distrust_reason(inputs, record).filter(|_| state != EdgeState::Missing);
     let stuck = inputs.observed.stuck.get(&record.node);
     let stuck = stuck.filter(|failure| match state {
         EdgeState::Down | EdgeState::Connecting => true,
@@ -395,16 +395,16 @@ fn edge_report(inputs: &Inputs<'_>, record: &NodeRecord) -> EdgeReport {
         command: stuck.map_or_else(String::new, |failure| failure.command.clone()),
         position: facts.map_or(Lsn(0), |facts| facts.position),
         refused: state != EdgeState::Replicating
-            && diverged(inputs, record) == Some(Diverged::Provider),
+            && diverged_end(inputs, record) == Some(Diverged::Provider),
         relayed_by: None,
         spool: facts
-            .map(|facts| spools::report(facts.order.receiver))
+            .map(|facts| spools::spool_report(facts.order.receiver))
             .unwrap_or_default(),
     }
 }
 
 /// What is known of the heartbeats of a provider.
-struct Beats {
+struct HeartbeatEvidence {
     /// One has just arrived.
     fresh: bool,
     /// The record that is known tells of the series of the newest.
@@ -412,11 +412,11 @@ struct Beats {
 }
 
 /// The state of an edge from its subscription, the provider's slot, and the heartbeats.
-fn judge(
+fn classify_edge(
     facts: Option<&SubscriptionFacts>,
     slot_there: bool,
     provider: NodeState,
-    beats: Beats,
+    beats: HeartbeatEvidence,
 ) -> (EdgeState, &'static str) {
     match facts {
         None => (EdgeState::Missing, ""),
@@ -448,7 +448,7 @@ fn judge(
 }
 
 /// Findings about this node's own edges.
-pub(super) fn findings(view: &View<'_>, inbound: &Inbound<'_>, plan: &mut Plan) {
+pub(super) fn add_findings(view: &View<'_>, inbound: &Inbound<'_>, plan: &mut Plan) {
     if view.inputs.lifecycle.stage != Stage::Ready {
         return;
     }
@@ -460,42 +460,44 @@ pub(super) fn findings(view: &View<'_>, inbound: &Inbound<'_>, plan: &mut Plan) 
             .is_some_and(|r| r.state == NodeState::Ready);
         let name = view.roster.name_of(provider);
         let record = view.roster.records.get(&provider);
-        if let Some(because) = record.and_then(|record| distrusted(view.inputs, record)) {
-            plan.findings.push(distrust(&name, &because));
+        if let Some(reason) = record.and_then(|record| distrust_reason(view.inputs, record)) {
+            plan.findings.push(rollback_finding(&name, &reason));
             continue;
         }
         if report.state == EdgeState::NeedsResync {
             let diverged = record.is_some_and(|record| has_diverged(view.inputs, record));
             plan.findings
-                .push(needs_resync(&name, diverged, &loss(view)));
+                .push(needs_resync(&name, diverged, &assess_loss(view)));
             continue;
         }
-        let down = reach(view.inputs, provider) == Reach::Down;
+        let down = reach_of(view.inputs, provider) == Reach::Down;
         // These have a finding of their own, which names the cause.
         if !down && report.relayed_by.or(inbound.awaited_by(provider)).is_some() {
             continue;
         }
         let is_behind = report.spool.is_receiving && report.spool.received > report.position;
         if is_behind && !down && matches!(report.state, EdgeState::Connecting | EdgeState::Down) {
-            plan.findings.push(spools::behind(&name, report.spool));
+            plan.findings
+                .push(spools::backlog_finding(&name, report.spool));
         } else if down
             && matches!(
                 report.state,
                 EdgeState::Down | EdgeState::Disabled | EdgeState::Connecting
             )
         {
-            plan.findings.push(super::absence::finding(view, provider));
+            plan.findings
+                .push(super::absence::absence_finding(view, provider));
         } else if let Some(finding) = edge_finding(&name, report.state, ready) {
             plan.findings.push(finding);
         }
     }
 }
 
-fn distrust(name: &str, because: &str) -> Finding {
+fn rollback_finding(name: &str, reason: &str) -> Finding {
     Finding {
         severity: Health::Critical,
         code: FindingCode::RolledBack.into(),
-        text: format!("this node accepts no changes from {name}: {because}"),
+        text: format!("this node accepts no changes from {name}: {reason}"),
         command: format!(
             "pgaa-agent node reinit {name}, on {name}: it exports its data, is emptied, and joins again"
         ),
@@ -505,7 +507,7 @@ fn distrust(name: &str, because: &str) -> Finding {
 /// What was lost, what this node does about it, and what it waits for.
 fn needs_resync(name: &str, diverged: bool, loss: &Loss) -> Finding {
     let (what, command) = match loss {
-        Loss::Nothing | Loss::Curable => (
+        Loss::Nothing | Loss::Resyncable => (
             "this node resynchronises by itself; no action is needed".to_owned(),
             "pgaa-agent events".to_owned(),
         ),

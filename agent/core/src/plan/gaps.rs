@@ -9,7 +9,7 @@ use std::time::Duration;
 const RELAY_MAX: Duration = Duration::from_secs(30);
 
 /// The state of a subscription's edge, if its stream has a gap.
-pub(super) fn judge(
+pub(super) fn gap_state(
     inputs: &Inputs<'_>,
     postgres: &PostgresFacts,
     subscription: &str,

@@ -4,7 +4,7 @@
 use super::slots::slot_of;
 use super::{Inputs, Plan, View};
 use crate::action::Action;
-use crate::guard::{self, Judged, Level, in_words};
+use crate::guard::{self, RetentionLevel, SlotEvaluation, format_size};
 use crate::ids::{Lsn, NodeId};
 use crate::observed::{DiskFacts, Fact, Reach};
 use crate::roster::Roster;
@@ -25,14 +25,14 @@ pub struct RetainedWal {
     /// Whose it is.
     pub subscriber: NodeId,
     /// How much, and how serious it is.
-    pub judged: Judged,
+    pub judged: SlotEvaluation,
     /// How far that one has applied this node's WAL.
     pub confirmed: Lsn,
 }
 
 /// What the slots of all members hold back, the most first. Nothing while anything is unknown.
 #[must_use]
-pub fn held(inputs: &Inputs<'_>) -> Vec<RetainedWal> {
+pub fn retained_wal(inputs: &Inputs<'_>) -> Vec<RetainedWal> {
     let (Some(view), Fact::Known(disk)) = (View::of(inputs), &inputs.observed.wal_disk) else {
         return Vec::new();
     };
@@ -42,7 +42,7 @@ pub fn held(inputs: &Inputs<'_>) -> Vec<RetainedWal> {
         let facts = view.postgres.slots.get(slot)?;
         let growth = inputs.memory.growth.get(slot);
         let rate = growth.and_then(guard::Growth::bytes_per_s);
-        let judged = guard::judge(&inputs.policy.slots, disk, facts.retained_bytes, rate);
+        let judged = guard::evaluate_slot(&inputs.policy.slots, disk, facts.retained_bytes, rate);
         Some(RetainedWal {
             slot: slot.clone(),
             subscriber,
@@ -61,25 +61,25 @@ pub fn to_give_up(inputs: &Inputs<'_>) -> Option<(RetainedWal, String)> {
     let Fact::Known(disk) = &inputs.observed.wal_disk else {
         return None;
     };
-    let worst = held(inputs).into_iter().next()?;
-    if worst.judged.level < Level::GiveUp || !inputs.lifecycle.stage.took_writes() {
+    let worst = retained_wal(inputs).into_iter().next()?;
+    if worst.judged.level < RetentionLevel::GiveUp || !inputs.lifecycle.stage.took_writes() {
         return None;
     }
-    let because = reason(inputs.roster?, disk, &worst);
-    Some((worst, because))
+    let cause = drop_reason(inputs.roster?, disk, &worst);
+    Some((worst, cause))
 }
 
-fn reason(roster: &Roster, disk: &DiskFacts, held: &RetainedWal) -> String {
+fn drop_reason(roster: &Roster, disk: &DiskFacts, held: &RetainedWal) -> String {
     let full = held.judged.full_within.map_or_else(String::new, |within| {
         format!(" and would be full within {} s", within.as_secs())
     });
     format!(
         "it retained {} for {}, of at most {}, and the disk with the WAL has {} of {} left{full}",
-        in_words(held.judged.held_bytes),
+        format_size(held.judged.held_bytes),
         roster.name_of(held.subscriber),
-        in_words(held.judged.budget_bytes),
-        in_words(disk.free_bytes),
-        in_words(disk.total_bytes),
+        format_size(held.judged.budget_bytes),
+        format_size(disk.free_bytes),
+        format_size(disk.total_bytes),
     )
 }
 
@@ -90,7 +90,7 @@ const FULL_PART: u64 = 50;
 const FULL_BYTES: u64 = 64 << 20;
 
 /// Says that the disk is full, whatever has filled it: also where PostgreSQL has ended by it.
-pub(super) fn disk(inputs: &Inputs<'_>, plan: &mut Plan) {
+pub(super) fn report_full_disk(inputs: &Inputs<'_>, plan: &mut Plan) {
     let Fact::Known(disk) = &inputs.observed.wal_disk else {
         return;
     };
@@ -102,8 +102,8 @@ pub(super) fn disk(inputs: &Inputs<'_>, plan: &mut Plan) {
         code: FindingCode::DiskFull.into(),
         text: format!(
             "the disk of the WAL has {} of {} left: PostgreSQL stops when that is used up",
-            in_words(disk.free_bytes),
-            in_words(disk.total_bytes)
+            format_size(disk.free_bytes),
+            format_size(disk.total_bytes)
         ),
         command:
             "df -h, then free some space or enlarge the disk; systemctl start postgresql if it has stopped"
@@ -112,10 +112,10 @@ pub(super) fn disk(inputs: &Inputs<'_>, plan: &mut Plan) {
 }
 
 /// Plans what the guard has to do, and says what it sees.
-pub(super) fn watch(view: &View<'_>, plan: &mut Plan) {
+pub(super) fn plan_wal_guard(view: &View<'_>, plan: &mut Plan) {
     let inputs = view.inputs;
     give_up(inputs, plan);
-    backstop(view, plan);
+    plan_backstop(view, plan);
     if !inputs.lifecycle.stage.took_writes() {
         return;
     }
@@ -127,9 +127,9 @@ pub(super) fn watch(view: &View<'_>, plan: &mut Plan) {
             command: "df -h on the directory pg_wal".to_owned(),
         }),
         Fact::Known(_) => {
-            let findings = held(inputs).into_iter();
+            let findings = retained_wal(inputs).into_iter();
             plan.findings
-                .extend(findings.filter_map(|held| finding(view, &held)));
+                .extend(findings.filter_map(|held| retention_finding(view, &held)));
         }
     }
 }
@@ -147,34 +147,38 @@ fn give_up(inputs: &Inputs<'_>, plan: &mut Plan) {
             return;
         }
     }
-    if let Some((held, because)) = to_give_up(inputs) {
+    if let Some((held, reason)) = to_give_up(inputs) {
         plan.actions.push(Action::GiveUpSlot {
             slot: held.slot,
             subscriber: held.subscriber,
-            because,
+            reason,
         });
     }
 }
 
 /// PostgreSQL's own limit follows the disk.
-fn backstop(view: &View<'_>, plan: &mut Plan) {
+fn plan_backstop(view: &View<'_>, plan: &mut Plan) {
     let inputs = view.inputs;
     let (Some(have), Fact::Known(disk)) = (view.postgres.backstop_bytes, &inputs.observed.wal_disk)
     else {
         return;
     };
-    let wanted = guard::backstop(&inputs.policy.slots, disk);
+    let wanted = guard::backstop_limit_bytes(&inputs.policy.slots, disk);
     let rested = |at| inputs.now.since(at) >= WRITE_PAUSE;
-    if guard::misplaced(have, wanted) && inputs.memory.settings_written.is_none_or(rested) {
+    if guard::is_backstop_outdated(have, wanted)
+        && inputs.memory.settings_written.is_none_or(rested)
+    {
         plan.actions.push(Action::WriteSettings);
     }
 }
 
-fn finding(view: &View<'_>, held: &RetainedWal) -> Option<Finding> {
+fn retention_finding(view: &View<'_>, held: &RetainedWal) -> Option<Finding> {
     let (severity, code) = match held.judged.level {
-        Level::Fine => return None,
-        Level::Warn => (Health::Degraded, FindingCode::SlotRetains),
-        Level::Alarm | Level::GiveUp => (Health::Critical, FindingCode::SlotAlarm),
+        RetentionLevel::Fine => return None,
+        RetentionLevel::Warn => (Health::Degraded, FindingCode::SlotRetains),
+        RetentionLevel::Alarm | RetentionLevel::GiveUp => {
+            (Health::Critical, FindingCode::SlotAlarm)
+        }
     };
     let name = view.roster.name_of(held.subscriber);
     let full = held.judged.full_within.map_or_else(String::new, |within| {
@@ -190,8 +194,8 @@ fn finding(view: &View<'_>, held: &RetainedWal) -> Option<Finding> {
         text: format!(
             "WAL is retained for {name}: {} of at most {}{full}; beyond that the agent drops its slot, \
              and {name} lacks changes",
-            in_words(held.judged.held_bytes),
-            in_words(held.judged.budget_bytes)
+            format_size(held.judged.held_bytes),
+            format_size(held.judged.budget_bytes)
         ),
         command: if up {
             format!("pgaa-agent status, on {name}, shows why it falls behind")

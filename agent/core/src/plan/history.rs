@@ -23,8 +23,12 @@ pub fn rolled_back(inputs: &Inputs<'_>) -> Option<String> {
     let noticed = earlier.and_then(|record| history.rolled_back(record).copied());
     // In recovery it isn't known yet where the WAL ends.
     let shows = view.postgres.wal != Lsn(0);
-    let own = || history.own(inputs.me, view.epoch, view.postgres.wal);
-    let seen = || own().or_else(|| applied(&view)).filter(|_| shows);
+    let own = || history.own_rollback(inputs.me, view.epoch, view.postgres.wal);
+    let seen = || {
+        own()
+            .or_else(|| rollback_seen_by_members(&view))
+            .filter(|_| shows)
+    };
     let rolled_back = noticed.or_else(seen)?;
     Some(rolled_back.text())
 }
@@ -43,7 +47,7 @@ pub(super) fn lost_database(inputs: &Inputs<'_>) -> Option<String> {
 /// Has a member applied more of this node's WAL than there is? What it has applied was flushed
 /// here before, and it said so before this look. While this node isn't ready a member may still
 /// speak of the contents it had before.
-fn applied(view: &View<'_>) -> Option<RolledBack> {
+fn rollback_seen_by_members(view: &View<'_>) -> Option<RolledBack> {
     if !view.inputs.lifecycle.stage.took_writes() {
         return None;
     }
@@ -66,7 +70,7 @@ fn applied(view: &View<'_>) -> Option<RolledBack> {
 }
 
 /// Why nothing is taken from a member, if so.
-pub(super) fn distrusted(inputs: &Inputs<'_>, record: &NodeRecord) -> Option<String> {
+pub(super) fn distrust_reason(inputs: &Inputs<'_>, record: &NodeRecord) -> Option<String> {
     let noticed = inputs.roster?.history.rolled_back(record);
     let quarantined =
         || (record.state == NodeState::Quarantined).then(|| "it is quarantined".to_owned());
@@ -76,29 +80,29 @@ pub(super) fn distrusted(inputs: &Inputs<'_>, record: &NodeRecord) -> Option<Str
 }
 
 /// Sets this node apart when it was rolled back, and keeps it there. Returns whether it is.
-pub(super) fn apart(view: &View<'_>, plan: &mut Plan) -> bool {
-    let Some(because) = &view.inputs.lifecycle.quarantined else {
+pub(super) fn quarantine_if_rolled_back(view: &View<'_>, plan: &mut Plan) -> bool {
+    let Some(reason) = &view.inputs.lifecycle.quarantined else {
         let kept = !view.inputs.lifecycle.renew;
-        if let Some(because) = rolled_back(view.inputs).filter(|_| kept) {
-            plan.actions.push(Action::Quarantine { because });
+        if let Some(reason) = rolled_back(view.inputs).filter(|_| kept) {
+            plan.actions.push(Action::Quarantine { reason });
             return true;
         }
         return false;
     };
-    super::admit(view, plan);
-    super::removed::forget(view, plan);
+    super::plan_ident_map(view, plan);
+    super::removed::forget_removed(view, plan);
     super::slots::forget_removed(view, plan);
     for (name, facts) in &view.postgres.subscriptions {
         if facts.enabled {
             plan.actions.push(Action::DisableSubscription {
                 subscription: name.clone(),
-                because: "this node is quarantined".to_owned(),
+                reason: "this node is quarantined".to_owned(),
             });
         }
     }
     // Its slots hold back WAL as ever.
-    guard::watch(view, plan);
+    guard::plan_wal_guard(view, plan);
     plan.waiting
-        .push(WaitingOn::new("operator", because.clone()));
+        .push(WaitingOn::new("operator", reason.clone()));
     true
 }

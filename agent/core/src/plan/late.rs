@@ -25,7 +25,7 @@ pub fn late_edges(inputs: &Inputs<'_>) -> LateEdges {
     }
 }
 
-fn subscribes(member: &NodeRecord, joiner: NodeId) -> bool {
+fn subscribes_to(member: &NodeRecord, joiner: NodeId) -> bool {
     let edge = member.edges.get(&joiner);
     edge.is_some_and(|edge| !matches!(edge.state, EdgeState::Missing | EdgeState::Unknown))
 }
@@ -42,13 +42,13 @@ pub fn unaware_of<'a>(
         .iter()
         .filter_map(|member| roster.records.get(member));
     absent
-        .filter(move |member| may_write && !subscribes(member, joiner.node))
+        .filter(move |member| may_write && !subscribes_to(member, joiner.node))
         .map(|member| member.node)
 }
 
 /// A server waits only for nodes that it subscribes to. So these members get no stream: it would overtake the joiner's.
 #[must_use]
-pub fn suspended(roster: &Roster) -> BTreeSet<NodeId> {
+pub fn suspended_members(roster: &Roster) -> BTreeSet<NodeId> {
     roster
         .records
         .values()
@@ -61,8 +61,8 @@ pub(super) fn is_pending(inputs: &Inputs<'_>, member: NodeId) -> bool {
     inputs.lifecycle.joined_without.contains(&member)
 }
 
-pub(super) fn link(view: &View<'_>, plan: &mut Plan) {
-    for member in suspended(view.roster) {
+pub(super) fn plan_late_links(view: &View<'_>, plan: &mut Plan) {
+    for member in suspended_members(view.roster) {
         let slot = view
             .roster
             .epoch(member)
@@ -113,5 +113,5 @@ fn is_linked(view: &View<'_>, member: &NodeRecord) -> bool {
         subscription.is_some_and(|(_, facts)| facts.position >= start)
             || !member.slots_for.contains(&me)
     };
-    subscribes(member, me) && member.late.slots.get(&me).copied().is_some_and(is_reached)
+    subscribes_to(member, me) && member.late.slots.get(&me).copied().is_some_and(is_reached)
 }

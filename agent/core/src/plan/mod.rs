@@ -24,11 +24,11 @@ mod tests;
 mod witness;
 
 pub use edges::{awaits_joiner, desired_providers, edge_reports, recorded_edges};
-pub use guard::{RetainedWal, held, to_give_up};
+pub use guard::{RetainedWal, retained_wal, to_give_up};
 pub use history::rolled_back;
-pub use late::{late_edges, suspended, unaware_of};
+pub use late::{late_edges, suspended_members, unaware_of};
 pub use readiness::{slots_for, state_of};
-pub use removed::follower_of_the_gone;
+pub use removed::follower_of_removed;
 pub use resync::resync_wanted;
 
 use crate::action::Action;
@@ -113,14 +113,14 @@ impl<'a> View<'a> {
 
 /// Makes the plan.
 #[must_use]
-pub fn plan(inputs: &Inputs<'_>) -> Plan {
+pub fn make_plan(inputs: &Inputs<'_>) -> Plan {
     let mut plan = Plan::default();
-    witness::findings(inputs, &mut plan);
+    witness::add_findings(inputs, &mut plan);
     if inputs.policy.is_witness {
-        witness::advance(inputs, &mut plan);
+        witness::advance_stage(inputs, &mut plan);
         return plan;
     }
-    guard::disk(inputs, &mut plan);
+    guard::report_full_disk(inputs, &mut plan);
     let postgres = match &inputs.observed.postgres {
         Fact::Known(facts) => facts,
         Fact::Unknown(why) => {
@@ -129,7 +129,7 @@ pub fn plan(inputs: &Inputs<'_>) -> Plan {
             return plan;
         }
     };
-    settings::check(inputs, postgres, &mut plan);
+    settings::check_settings(inputs, postgres, &mut plan);
     if postgres.awaits_first_restart() {
         // Nothing can be prepared, and an attempt each second would fill the server's log.
         let text = "PostgreSQL loads pglogical when it is restarted";
@@ -139,7 +139,7 @@ pub fn plan(inputs: &Inputs<'_>) -> Plan {
     if postgres.pglogical.is_none() || postgres.epoch.is_none() {
         let lost = history::lost_database(inputs);
         plan.actions
-            .extend(lost.map(|because| Action::Quarantine { because }));
+            .extend(lost.map(|reason| Action::Quarantine { reason }));
         if plan.actions.is_empty() {
             plan.actions.push(Action::Prepare);
         }
@@ -150,7 +150,7 @@ pub fn plan(inputs: &Inputs<'_>) -> Plan {
     if !postgres.access_wrong.is_empty() {
         plan.actions.push(Action::Prepare);
     }
-    if let Some(places) = untrusted::summary(&postgres.untrusted_code)
+    if let Some(places) = untrusted::summarize_untrusted(&postgres.untrusted_code)
         && inputs.lifecycle.stage != Stage::Left
     {
         plan.findings.push(Finding {
@@ -161,10 +161,10 @@ pub fn plan(inputs: &Inputs<'_>) -> Plan {
         });
     }
     plan.findings
-        .extend(roles::finding(&postgres.roles.problems));
-    shut(inputs, postgres, &mut plan);
+        .extend(roles::role_finding(&postgres.roles.problems));
+    plan_closed_gate(inputs, postgres, &mut plan);
     if let Some(view) = View::of(inputs) {
-        member(&view, &mut plan);
+        plan_for_member(&view, &mut plan);
     }
     plan
 }
@@ -179,7 +179,7 @@ fn no_answer(why: &str) -> String {
 
 /// Until this node is ready its gate is shut; but never on a server that holds rows of its own,
 /// which may become the founder and keeps serving.
-fn shut(inputs: &Inputs<'_>, postgres: &PostgresFacts, plan: &mut Plan) {
+fn plan_closed_gate(inputs: &Inputs<'_>, postgres: &PostgresFacts, plan: &mut Plan) {
     let serves = match inputs.lifecycle.stage {
         Stage::Single => postgres.has_rows,
         Stage::Founding | Stage::Joining(_) | Stage::Resyncing | Stage::Leaving => false,
@@ -187,12 +187,12 @@ fn shut(inputs: &Inputs<'_>, postgres: &PostgresFacts, plan: &mut Plan) {
         Stage::Left => true,
     };
     if postgres.gate_open && !serves {
-        plan.actions.push(Action::ShutGate);
+        plan.actions.push(Action::CloseGate);
     }
 }
 
 /// The plan of a node that is in a cluster.
-fn member(view: &View<'_>, plan: &mut Plan) {
+fn plan_for_member(view: &View<'_>, plan: &mut Plan) {
     let stage = view.inputs.lifecycle.stage;
     let is_removed = view.roster.tombstones.contains_key(&view.inputs.me);
     if is_removed && stage != Stage::Left && !view.inputs.lifecycle.replaced {
@@ -200,37 +200,37 @@ fn member(view: &View<'_>, plan: &mut Plan) {
         return;
     }
     if view.inputs.lifecycle.replaced {
-        resync::findings(view, plan);
+        resync::add_findings(view, plan);
     }
-    if stage == Stage::Left || history::apart(view, plan) {
+    if stage == Stage::Left || history::quarantine_if_rolled_back(view, plan) {
         return;
     }
-    admit(view, plan);
-    removed::forget(view, plan);
+    plan_ident_map(view, plan);
+    removed::forget_removed(view, plan);
     slots::forget_removed(view, plan);
-    guard::watch(view, plan);
+    guard::plan_wal_guard(view, plan);
     local_node(view, plan);
-    slots::create(view, plan);
+    slots::plan_new_slots(view, plan);
     let inbound = relays::Inbound::of(view);
-    if relays::route(&inbound, plan) {
+    if relays::plan_routes(&inbound, plan) {
         edges::create_and_keep(view, plan);
     }
-    late::link(view, plan);
+    late::plan_late_links(view, plan);
     slots::end_stale_senders(view, plan);
     tables_into_set(view, plan);
-    readiness::advance(view, plan);
-    relays::findings(&inbound, plan);
-    edges::findings(view, &inbound, plan);
-    spools::findings(view, &inbound, plan);
-    readers::findings(view, plan);
-    outbound::findings(view, plan);
-    slots::findings(view, plan);
-    resync::findings(view, plan);
+    readiness::advance_stage(view, plan);
+    relays::add_findings(&inbound, plan);
+    edges::add_findings(view, &inbound, plan);
+    spools::add_findings(view, &inbound, plan);
+    readers::add_findings(view, plan);
+    outbound::add_findings(view, plan);
+    slots::add_findings(view, plan);
+    resync::add_findings(view, plan);
 }
 
 /// pg_ident must name every member, and nobody else.
-fn admit(view: &View<'_>, plan: &mut Plan) {
-    let mut members = &view.roster.everyone() - &late::suspended(view.roster);
+fn plan_ident_map(view: &View<'_>, plan: &mut Plan) {
+    let mut members = &view.roster.everyone() - &late::suspended_members(view.roster);
     members.remove(&view.inputs.me);
     if members != view.postgres.admitted {
         plan.actions.push(Action::AdmitMembers { members });
@@ -259,13 +259,13 @@ fn local_node(view: &View<'_>, plan: &mut Plan) {
 }
 
 /// Does a member answer, as far as this node knows?
-fn reach(inputs: &Inputs<'_>, node: NodeId) -> Reach {
+fn reach_of(inputs: &Inputs<'_>, node: NodeId) -> Reach {
     let known = inputs.observed.peers.get(&node);
     known.copied().unwrap_or(Reach::Unknown)
 }
 
 fn tables_into_set(view: &View<'_>, plan: &mut Plan) {
-    let verdict = tables::judge(
+    let verdict = tables::plan_tables(
         &view.postgres.tables,
         view.inputs.catalogs,
         view.roster,
@@ -278,7 +278,8 @@ fn tables_into_set(view: &View<'_>, plan: &mut Plan) {
     plan.findings.extend(verdict.findings);
     let triggers = tables::judge_triggers(&view.postgres.replica_triggers);
     plan.findings.extend(triggers);
-    plan.findings.extend(crate::upgrade::finding(view.inputs));
+    plan.findings
+        .extend(crate::upgrade::upgrade_finding(view.inputs));
     // An outdated member doesn't subscribe to tables without a primary key.
     if view.inputs.lifecycle.stage == Stage::Ready && !view.postgres.awaits_upgrade {
         let send_existing = !view.postgres.slots.is_empty();

@@ -1,6 +1,6 @@
 //! A node that takes writes, although they reach none of the members that answer.
 
-use super::{Plan, View, reach};
+use super::{Plan, View, reach_of};
 use crate::lifecycle::Stage;
 use crate::observed::Reach;
 use crate::record::NodeRecord;
@@ -11,10 +11,12 @@ use std::time::Duration;
 /// A restart of a stream, or the start of a relay, takes less.
 const SILENCE_MAX: Duration = Duration::from_secs(20);
 
-pub(super) fn findings(view: &View<'_>, plan: &mut Plan) {
+pub(super) fn add_findings(view: &View<'_>, plan: &mut Plan) {
     let inputs = view.inputs;
     let answers = |it: &&NodeRecord| {
-        it.node != inputs.me && it.state == NodeState::Ready && reach(inputs, it.node) == Reach::Up
+        it.node != inputs.me
+            && it.state == NodeState::Ready
+            && reach_of(inputs, it.node) == Reach::Up
     };
     let subscribers: Vec<_> = view.roster.records.values().filter(answers).collect();
     let gets_nothing = |subscriber: &&NodeRecord| {

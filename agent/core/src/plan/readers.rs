@@ -1,7 +1,7 @@
 //! Streams that have stopped at another member. Whoever is asked says so: the one whose changes they
 //! are retains its WAL for them, and its operator may be the one who can help.
 
-use super::{Plan, View, reach};
+use super::{Plan, View, reach_of};
 use crate::ids::NodeId;
 use crate::observed::Reach;
 use crate::record::{EdgeReport, EdgeState, NodeRecord};
@@ -9,10 +9,10 @@ use crate::status::{Finding, FindingCode, Health};
 
 /// Findings about members that can't apply the changes of others. What a member said last that doesn't
 /// answer is no news.
-pub(super) fn findings(view: &View<'_>, plan: &mut Plan) {
+pub(super) fn add_findings(view: &View<'_>, plan: &mut Plan) {
     let me = view.inputs.me;
     let others = view.roster.records.values().filter(|r| r.node != me);
-    for record in others.filter(|record| reach(view.inputs, record.node) != Reach::Down) {
+    for record in others.filter(|record| reach_of(view.inputs, record.node) != Reach::Down) {
         let stopped = record.edges.iter().filter(|(_, edge)| is_stuck(edge));
         let findings =
             stopped.map(|(provider, edge)| subscriber_stuck(view, record, *provider, edge));

@@ -1,8 +1,8 @@
 //! Where this node stands, and when it may go on.
 
 use super::clock::{self, ClockBlock};
-use super::resync::{Loss, loss};
-use super::slots::{SlotView, holders};
+use super::resync::{Loss, assess_loss};
+use super::slots::{SlotView, slot_holders};
 use super::{Inputs, Plan, View, edge_reports};
 use crate::action::Action;
 use crate::ids::NodeId;
@@ -21,8 +21,8 @@ pub fn state_of(inputs: &Inputs<'_>) -> (NodeState, Option<JoinPhase>, String) {
     if stage == Stage::Left {
         return (NodeState::Left, None, "it has left the mesh".to_owned());
     }
-    if let Some(because) = &inputs.lifecycle.quarantined {
-        return (NodeState::Quarantined, None, because.clone());
+    if let Some(reason) = &inputs.lifecycle.quarantined {
+        return (NodeState::Quarantined, None, reason.clone());
     }
     if let Some(unready) = unready_server(inputs).filter(|_| !inputs.policy.is_witness) {
         return unready;
@@ -79,7 +79,7 @@ fn unready_server(inputs: &Inputs<'_>) -> Option<(NodeState, Option<JoinPhase>, 
         let why = "PostgreSQL runs without the server module";
         return Some((NodeState::Configuring, None, why.to_owned()));
     }
-    match clock::gate(inputs)? {
+    match clock::clock_block(inputs)? {
         ClockBlock::Apart(why) => {
             let phase = inputs.lifecycle.stage.phase();
             Some((
@@ -93,13 +93,13 @@ fn unready_server(inputs: &Inputs<'_>) -> Option<(NodeState, Option<JoinPhase>, 
 }
 
 /// The step to the next stage, when all it needs is seen.
-pub(super) fn advance(view: &View<'_>, plan: &mut Plan) {
-    let gate = clock::gate(view.inputs);
+pub(super) fn advance_stage(view: &View<'_>, plan: &mut Plan) {
+    let gate = clock::clock_block(view.inputs);
     if let Some(gate) = &gate {
         plan.waiting.push(WaitingOn::new("clock", gate.text()));
     }
     match view.inputs.lifecycle.stage {
-        Stage::Founding => founding(view, plan, gate.is_none()),
+        Stage::Founding => advance_founder(view, plan, gate.is_none()),
         Stage::Joining(JoinPhase::Leasing) => {
             if super::settings::is_unsettled(view.postgres, plan) {
                 let text = "the mesh's settings are being applied";
@@ -110,11 +110,11 @@ pub(super) fn advance(view: &View<'_>, plan: &mut Plan) {
         }
         Stage::Joining(JoinPhase::Linking) => {
             plan.actions.push(Action::StartJoin);
-            linked(view, plan, &[Action::CommitJoin]);
+            advance_when_linked(view, plan, &[Action::CommitJoin]);
         }
         Stage::Joining(JoinPhase::Checking) => {
             plan.actions.push(Action::StartJoin);
-            linked(view, plan, &[Action::DeclareReady, Action::OpenGate]);
+            advance_when_linked(view, plan, &[Action::DeclareReady, Action::OpenGate]);
         }
         Stage::Joining(phase) => {
             let text = format!("the join ({})", phase.label());
@@ -125,7 +125,7 @@ pub(super) fn advance(view: &View<'_>, plan: &mut Plan) {
             if !view.postgres.gate_open && !view.postgres.lacks_required_module() {
                 plan.actions.push(Action::OpenGate);
             }
-            if loss(view) == Loss::Curable {
+            if assess_loss(view) == Loss::Resyncable {
                 plan.actions.push(Action::StartResync);
             }
         }
@@ -134,13 +134,13 @@ pub(super) fn advance(view: &View<'_>, plan: &mut Plan) {
             plan.waiting.push(WaitingOn::new("drain", text));
             plan.actions.push(Action::StartJoin);
         }
-        Stage::Leaving => leaving(view, plan),
+        Stage::Leaving => advance_leaving(view, plan),
         Stage::Single | Stage::Left => {}
     }
-    ordinal(view, plan);
+    plan_ordinal(view, plan);
 }
 
-fn ordinal(view: &View<'_>, plan: &mut Plan) {
+fn plan_ordinal(view: &View<'_>, plan: &mut Plan) {
     let decreed = view
         .roster
         .decree
@@ -155,7 +155,7 @@ fn ordinal(view: &View<'_>, plan: &mut Plan) {
 /// showed up are left behind after a bounded wait, by a majority of the decreed only, so that no
 /// two groups can leave one another behind; they then join in the ordinary way. One whose clock
 /// differs makes its edges like all others, and keeps its gate shut.
-fn founding(view: &View<'_>, plan: &mut Plan, clocks_agree: bool) {
+fn advance_founder(view: &View<'_>, plan: &mut Plan, clocks_agree: bool) {
     let me = view.inputs.me;
     if left_behind(view) {
         plan.actions.push(Action::StartJoin);
@@ -177,7 +177,7 @@ fn founding(view: &View<'_>, plan: &mut Plan, clocks_agree: bool) {
         .filter(|n| !view.roster.records.contains_key(n))
         .collect();
     let present: BTreeSet<NodeId> = decreed.difference(&silent).copied().collect();
-    let unlinked = unlinked(view, &present);
+    let unlinked = unlinked_nodes(view, &present);
     for node in &unlinked {
         let text = format!(
             "the edges between this node and {}",
@@ -239,10 +239,10 @@ fn drop_slots_of(view: &View<'_>, silent: &BTreeSet<NodeId>) -> Vec<Action> {
 }
 
 /// Of `nodes`, those with which the edges aren't alive both ways yet.
-fn unlinked(view: &View<'_>, nodes: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+fn unlinked_nodes(view: &View<'_>, nodes: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
     let me = view.inputs.me;
     let inbound = edge_reports(view.inputs);
-    let slots = holders(&SlotView {
+    let slots = slot_holders(&SlotView {
         me: view.me(),
         roster: view.roster,
         postgres: view.postgres,
@@ -265,7 +265,7 @@ fn unlinked(view: &View<'_>, nodes: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
 /// so, is one that must still subscribe to this node: between two ready nodes nobody makes an
 /// edge. Before it is ready the members have promised to keep its slots, whatever becomes of its
 /// lease.
-fn linked(view: &View<'_>, plan: &mut Plan, next: &[Action]) {
+fn advance_when_linked(view: &View<'_>, plan: &mut Plan, next: &[Action]) {
     let me = view.inputs.me;
     let takes_part = |node: &NodeId| {
         let record = view.roster.records.get(node);
@@ -282,7 +282,7 @@ fn linked(view: &View<'_>, plan: &mut Plan, next: &[Action]) {
         .into_iter()
         .filter(|n| *n != me && takes_part(n) && !super::late::is_pending(view.inputs, *n))
         .collect();
-    let unlinked = unlinked(view, &members);
+    let unlinked = unlinked_nodes(view, &members);
     for node in &unlinked {
         let text = format!(
             "the edges between this node and {}",
@@ -296,7 +296,7 @@ fn linked(view: &View<'_>, plan: &mut Plan, next: &[Action]) {
 }
 
 /// A leaving node goes when every member has seen the last of its writes.
-fn leaving(view: &View<'_>, plan: &mut Plan) {
+fn advance_leaving(view: &View<'_>, plan: &mut Plan) {
     let me = view.inputs.me;
     if view.postgres.gate_open {
         return;
@@ -376,7 +376,7 @@ fn leaving(view: &View<'_>, plan: &mut Plan) {
 pub fn slots_for(inputs: &Inputs<'_>) -> Option<BTreeSet<NodeId>> {
     let postgres = inputs.observed.postgres.known()?;
     let me = (inputs.me, postgres.epoch?);
-    Some(holders(&SlotView {
+    Some(slot_holders(&SlotView {
         me,
         roster: inputs.roster?,
         postgres,

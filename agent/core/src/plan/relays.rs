@@ -1,7 +1,7 @@
 //! Starts, moves and ends the relay that [`crate::relay`] chooses, and reports edges that wait or are relayed.
 
-use super::history::distrusted;
-use super::resync::diverged;
+use super::history::distrust_reason;
+use super::resync::diverged_end;
 use super::{Plan, View, spools};
 use crate::action::Action;
 use crate::ids::{NodeId, pglogical_node_name};
@@ -55,9 +55,9 @@ impl<'a> Inbound<'a> {
             .iter()
             .filter_map(known)
             .collect();
-        let streams = subscriptions
-            .iter()
-            .map(|(node, (name, facts))| (*node, stream(view, &nodes, *node, name, facts)));
+        let streams = subscriptions.iter().map(|(node, (name, facts))| {
+            (*node, describe_stream(view, &nodes, *node, name, facts))
+        });
         Inbound {
             view: *view,
             streams: streams.collect(),
@@ -76,7 +76,7 @@ impl<'a> Inbound<'a> {
             .map(|(peer, _)| *peer)
     }
 
-    fn current(&self) -> Option<Relay> {
+    fn current_relay(&self) -> Option<Relay> {
         let relayed = || {
             self.streams
                 .keys()
@@ -95,7 +95,7 @@ impl<'a> Inbound<'a> {
     }
 
     /// The streams, without the waits for what is in a spool: those need no relay.
-    fn unspooled(&self) -> Streams {
+    fn unspooled_streams(&self) -> Streams {
         let is_spooled = |wait: &mut Wait| {
             let author = self.subscriptions.get(&wait.author);
             author.is_some_and(|(_, facts)| wait.position <= facts.order.receiver.received)
@@ -116,7 +116,7 @@ impl<'a> Inbound<'a> {
                 Some((_, peer)) => Some(Route::Relayed(peer.clone())),
                 None if spools::is_closed(&self.view, *provider, facts) => Some(Route::Closed),
                 // One of the two is resynchronised, which needs the other edges to replicate.
-                None => diverged(self.view.inputs, record?).map(|_| Route::Refused),
+                None => diverged_end(self.view.inputs, record?).map(|_| Route::Refused),
             }
         };
         let routes = self.subscriptions.iter();
@@ -136,7 +136,7 @@ impl<'a> Inbound<'a> {
     }
 }
 
-fn stream(
+fn describe_stream(
     view: &View<'_>,
     nodes: &BTreeMap<String, NodeId>,
     provider: NodeId,
@@ -167,11 +167,11 @@ fn stream(
         is_applying: facts.order.is_in_transaction && wait.is_none(),
         still_for: advanced.map_or(Duration::ZERO, |advance| view.inputs.now.since(advance.at)),
     };
-    stream.supply = supply(view, provider, name, facts, &stream);
+    stream.supply = classify_supply(view, provider, name, facts, &stream);
     stream
 }
 
-fn supply(
+fn classify_supply(
     view: &View<'_>,
     provider: NodeId,
     name: &str,
@@ -183,7 +183,7 @@ fn supply(
     let link = inputs.observed.links.get(&provider);
     let record = view.roster.records.get(&provider);
     let serves = record.is_some_and(|record| {
-        distrusted(inputs, record).is_none()
+        distrust_reason(inputs, record).is_none()
             && record.slots_for.contains(&inputs.me)
             && !super::late::is_pending(inputs, provider)
     });
@@ -205,7 +205,7 @@ fn supply(
             link == Some(&Link::Free) && lasts(spell.and_then(|spell| spell.since.as_ref()), least)
         }
         _ if stuck.is_some() => return Supply::Held,
-        _ if spools::report(facts.order.receiver).is_receiving
+        _ if spools::spool_report(facts.order.receiver).is_receiving
             && facts.order.receiver.has_backlog =>
         {
             true
@@ -223,7 +223,7 @@ fn supply(
 }
 
 /// Returns whether the routes stay as they are.
-pub(super) fn route(inbound: &Inbound<'_>, plan: &mut Plan) -> bool {
+pub(super) fn plan_routes(inbound: &Inbound<'_>, plan: &mut Plan) -> bool {
     let view = &inbound.view;
     let lifecycle = view.inputs.lifecycle;
     let is_linking =
@@ -231,7 +231,10 @@ pub(super) fn route(inbound: &Inbound<'_>, plan: &mut Plan) -> bool {
     if !(lifecycle.stage == Stage::Ready || is_linking) || !view.postgres.is_ordered {
         return true;
     }
-    let relay = relay::choose(&inbound.unspooled(), inbound.current().as_ref());
+    let relay = relay::choose_relay(
+        &inbound.unspooled_streams(),
+        inbound.current_relay().as_ref(),
+    );
     let routes = inbound.routes(relay.as_ref());
     let stored = view
         .postgres
@@ -292,12 +295,12 @@ fn renew_request(
     plan.actions.push(Action::KickSubscription {
         provider,
         subscription: name.to_owned(),
-        because: "the set of nodes that it relays has changed",
+        reason: "the set of nodes that it relays has changed",
     });
 }
 
 /// One finding for the relay, and one for each edge that others wait for.
-pub(super) fn findings(inbound: &Inbound<'_>, plan: &mut Plan) {
+pub(super) fn add_findings(inbound: &Inbound<'_>, plan: &mut Plan) {
     let roster = inbound.view.roster;
     let mut finding = |code: FindingCode, text| {
         plan.findings.push(Finding {
@@ -307,7 +310,7 @@ pub(super) fn findings(inbound: &Inbound<'_>, plan: &mut Plan) {
             command: "pgaa-agent topology".to_owned(),
         });
     };
-    if let Some(relay) = inbound.current() {
+    if let Some(relay) = inbound.current_relay() {
         let (authors, peer) = (inbound.names(&relay.authors), roster.name_of(relay.peer));
         finding(
             FindingCode::EdgeRelayed,

@@ -2,7 +2,7 @@
 //! stops its subscription, gets the rest by relay, and drops it when all have the same position.
 
 use super::relays::Inbound;
-use super::{Inputs, Plan, View, reach, spools};
+use super::{Inputs, Plan, View, reach_of, spools};
 use crate::action::Action;
 use crate::ids::{Lsn, NodeId, pglogical_node_name};
 use crate::lifecycle::Stage;
@@ -19,7 +19,7 @@ use std::time::Duration;
 const RELAY_MAX: Duration = Duration::from_secs(90);
 
 /// What a node has to do about its subscription to one that is removed.
-enum Duty {
+enum CleanupDuty {
     Drop,
     /// Have all tables compared, and drop it.
     Compare,
@@ -30,19 +30,19 @@ enum Duty {
 }
 
 /// Their origins stay: their numbers would be reused.
-pub(super) fn forget(view: &View<'_>, plan: &mut Plan) {
+pub(super) fn forget_removed(view: &View<'_>, plan: &mut Plan) {
     for (node, tombstone) in &view.roster.tombstones {
-        for (subscription, facts) in remnants(view.postgres, *node, tombstone) {
-            let compare = match duty(view, *node, tombstone, facts) {
-                Duty::Drop => None,
-                Duty::Compare => Some(tombstone.name.to_string()),
-                Duty::Equalise(members) => {
-                    let because = format!("{} was removed", tombstone.name);
-                    spools::wind_down(view, plan, *node, (subscription, facts), because);
+        for (subscription, facts) in remnants_of(view.postgres, *node, tombstone) {
+            let compare = match cleanup_duty(view, *node, tombstone, facts) {
+                CleanupDuty::Drop => None,
+                CleanupDuty::Compare => Some(tombstone.name.to_string()),
+                CleanupDuty::Equalise(members) => {
+                    let reason = format!("{} was removed", tombstone.name);
+                    spools::wind_down(view, plan, *node, (subscription, facts), reason);
                     report_wait(view, plan, tombstone, &members);
                     continue;
                 }
-                Duty::Await => continue,
+                CleanupDuty::Await => continue,
             };
             plan.actions.push(Action::DropSubscription {
                 subscription: subscription.clone(),
@@ -52,7 +52,7 @@ pub(super) fn forget(view: &View<'_>, plan: &mut Plan) {
     }
 }
 
-fn remnants<'a>(
+fn remnants_of<'a>(
     postgres: &'a PostgresFacts,
     node: NodeId,
     tombstone: &Tombstone,
@@ -84,14 +84,19 @@ fn report_wait(view: &View<'_>, plan: &mut Plan, gone: &Tombstone, members: &[No
     });
 }
 
-fn duty(view: &View<'_>, gone: NodeId, tombstone: &Tombstone, facts: &SubscriptionFacts) -> Duty {
+fn cleanup_duty(
+    view: &View<'_>,
+    gone: NodeId,
+    tombstone: &Tombstone,
+    facts: &SubscriptionFacts,
+) -> CleanupDuty {
     // One that has left without force was drained.
     let is_drained = tombstone.left && !tombstone.unsettled;
     let must_relay = view.inputs.lifecycle.stage == Stage::Leaving && is_awaited(view, gone, facts);
     if !is_drained && (must_relay || spools::must_drain(view, gone, facts)) {
-        return Duty::Equalise(Vec::new());
+        return CleanupDuty::Equalise(Vec::new());
     } else if is_drained || view.inputs.lifecycle.stage != Stage::Ready {
-        return Duty::Drop;
+        return CleanupDuty::Drop;
     }
     let records = view.roster.records.values();
     let members: Vec<&NodeRecord> = records
@@ -100,7 +105,7 @@ fn duty(view: &View<'_>, gone: NodeId, tombstone: &Tombstone, facts: &Subscripti
     let followers: Vec<&NodeRecord> = members
         .iter()
         .copied()
-        .filter(|record| follows(record, gone))
+        .filter(|record| may_still_apply(record, gone))
         .collect();
     if !view.postgres.is_ordered || !members.iter().all(|record| record.is_ordered) {
         return compare_once(view.inputs.me, &followers);
@@ -112,24 +117,25 @@ fn duty(view: &View<'_>, gone: NodeId, tombstone: &Tombstone, facts: &Subscripti
         |edge: &EdgeReport| edge.state == EdgeState::Disabled && edge.position == facts.position;
     let unequal: Vec<(NodeId, &EdgeReport)> = edges.filter(|(_, edge)| !is_equal(edge)).collect();
     let is_ahead = |(member, edge): &(NodeId, &EdgeReport)| {
-        edge.position > facts.position && reach(view.inputs, *member) == Reach::Up
+        edge.position > facts.position && reach_of(view.inputs, *member) == Reach::Up
     };
     if unequal.iter().any(is_ahead) && relay_has_failed(view, gone) {
-        Duty::Compare
+        CleanupDuty::Compare
     } else if is_running(facts) || !unequal.is_empty() {
-        Duty::Equalise(unequal.iter().map(|(member, _)| *member).collect())
+        CleanupDuty::Equalise(unequal.iter().map(|(member, _)| *member).collect())
     } else if tombstone.left {
         // It took its queue of rows with it.
         compare_once(view.inputs.me, &followers)
     } else {
-        Duty::Drop
+        CleanupDuty::Drop
     }
 }
 
 /// A removed node of which this one has received more than a member has applied.
 pub(super) fn held_only_here(view: &View<'_>) -> Option<String> {
     let is_ahead = |(gone, tombstone): &(&NodeId, &Tombstone)| {
-        remnants(view.postgres, **gone, tombstone).any(|(_, facts)| is_awaited(view, **gone, facts))
+        remnants_of(view.postgres, **gone, tombstone)
+            .any(|(_, facts)| is_awaited(view, **gone, facts))
     };
     view.roster
         .tombstones
@@ -143,7 +149,7 @@ fn is_awaited(view: &View<'_>, gone: NodeId, facts: &SubscriptionFacts) -> bool 
         .roster
         .records
         .values()
-        .filter(|it| it.node != view.inputs.me && follows(it, gone));
+        .filter(|it| it.node != view.inputs.me && may_still_apply(it, gone));
     others
         .filter_map(|it| it.edges.get(&gone))
         .any(|edge| edge.position < facts.order.receiver.received)
@@ -165,18 +171,18 @@ fn relay_has_failed(view: &View<'_>, gone: NodeId) -> bool {
 
 /// The removed node's changes may be applied wherever a member subscribes to it. So the last one that does has all tables
 /// compared; that is the lowest of them, for which it waits.
-fn compare_once(me: NodeId, followers: &[&NodeRecord]) -> Duty {
+fn compare_once(me: NodeId, followers: &[&NodeRecord]) -> CleanupDuty {
     let is_theirs = |other: &&NodeRecord| other.node < me && other.state == NodeState::Ready;
     match (followers.is_empty(), followers.iter().any(is_theirs)) {
-        (true, _) => Duty::Compare,
-        (false, true) => Duty::Drop,
-        (false, false) => Duty::Await,
+        (true, _) => CleanupDuty::Compare,
+        (false, true) => CleanupDuty::Drop,
+        (false, false) => CleanupDuty::Await,
     }
 }
 
 /// May something of this node that is gone still be applied at the member of this record, which
 /// has to be the same as the others?
-fn follows(record: &NodeRecord, gone: NodeId) -> bool {
+fn may_still_apply(record: &NodeRecord, gone: NodeId) -> bool {
     // One that doesn't know yet that it is gone says so of an ordinary edge.
     let edge = record.edges.get(&gone);
     record.is_compared() && edge.is_some_and(|edge| edge.state != EdgeState::Missing)
@@ -184,12 +190,12 @@ fn follows(record: &NodeRecord, gone: NodeId) -> bool {
 
 /// A member that still subscribes to a node that is gone, and that node.
 #[must_use]
-pub fn follower_of_the_gone(roster: &Roster) -> Option<(NodeId, NodeId)> {
+pub fn follower_of_removed(roster: &Roster) -> Option<(NodeId, NodeId)> {
     let pairs = roster.tombstones.keys().flat_map(|gone| {
         let records = roster.records.values();
         records.map(move |record| (record, *gone))
     });
-    let mut found = pairs.filter(|(record, gone)| follows(record, *gone));
+    let mut found = pairs.filter(|(record, gone)| may_still_apply(record, *gone));
     found.next().map(|(record, gone)| (record.node, gone))
 }
 
@@ -198,7 +204,7 @@ pub fn follower_of_the_gone(roster: &Roster) -> Option<(NodeId, NodeId)> {
 pub(super) fn edge_reports(inputs: &Inputs<'_>) -> BTreeMap<NodeId, EdgeReport> {
     let report = |(node, tombstone): (&NodeId, &Tombstone)| {
         let (state, position) = match inputs.observed.postgres.known() {
-            Some(postgres) => match remnants(postgres, *node, tombstone).next()?.1 {
+            Some(postgres) => match remnants_of(postgres, *node, tombstone).next()?.1 {
                 facts if is_running(facts) || facts.order.receiver.has_backlog => {
                     (EdgeState::Connecting, facts.position)
                 }

@@ -2,7 +2,7 @@
 //! its own changes still go to every member: then nothing is lost by emptying it. Whether, and what
 //! is in the way. How it goes is in [`crate::join`], which proves all of it again.
 
-use super::slots::{SlotView, holders};
+use super::slots::{SlotView, slot_holders};
 use super::{Inputs, Plan, View, edge_reports};
 use crate::ids::NodeId;
 use crate::join::{UNSENT, has_all_changes, refused_member, takes_part};
@@ -19,7 +19,7 @@ pub(super) enum Loss {
     /// Nothing.
     Nothing,
     /// This node can be synchronised anew.
-    Curable,
+    Resyncable,
     /// It can when this is no more so.
     Waits(String),
     /// A member lacks changes of this node, and this node changes of that member: whoever is
@@ -30,21 +30,22 @@ pub(super) enum Loss {
 /// Is this node to be synchronised anew?
 #[must_use]
 pub fn resync_wanted(inputs: &Inputs<'_>) -> bool {
-    View::of(inputs).is_some_and(|view| loss(&view) == Loss::Curable)
+    View::of(inputs).is_some_and(|view| assess_loss(&view) == Loss::Resyncable)
 }
 
 /// Which end of the edge from a member has a schema that the mesh can't follow, as far as this node has found.
-pub(super) fn diverged(inputs: &Inputs<'_>, record: &NodeRecord) -> Option<Diverged> {
+pub(super) fn diverged_end(inputs: &Inputs<'_>, record: &NodeRecord) -> Option<Diverged> {
     inputs.observed.stuck.get(&record.node)?.diverged
 }
 
 /// Has the schema of this node diverged from that of a member? Either of them may have found it.
 pub(super) fn has_diverged(inputs: &Inputs<'_>, record: &NodeRecord) -> bool {
-    let found = diverged(inputs, record) == Some(Diverged::Subscriber) || record.refuses(inputs.me);
+    let found =
+        diverged_end(inputs, record) == Some(Diverged::Subscriber) || record.refuses(inputs.me);
     found && inputs.lifecycle.stage.took_writes()
 }
 
-pub(super) fn loss(view: &View<'_>) -> Loss {
+pub(super) fn assess_loss(view: &View<'_>) -> Loss {
     let lifecycle = view.inputs.lifecycle;
     if lifecycle.stage != Stage::Ready || lifecycle.quarantined.is_some() {
         return Loss::Nothing;
@@ -57,7 +58,7 @@ pub(super) fn loss(view: &View<'_>) -> Loss {
     if !inbound.keys().any(lost) {
         return Loss::Nothing;
     }
-    let kept = holders(&SlotView {
+    let kept = slot_holders(&SlotView {
         me: view.me(),
         roster: view.roster,
         postgres: view.postgres,
@@ -66,7 +67,7 @@ pub(super) fn loss(view: &View<'_>) -> Loss {
         let records = view.roster.records.values();
         records.filter(|record| record.node != view.inputs.me)
     };
-    let both = others().find(|record| lost(&record.node) && lacks(view, record, &kept));
+    let both = others().find(|record| lost(&record.node) && lacks_own_changes(view, record, &kept));
     if let Some(record) = both {
         return Loss::BothSides(record.name.to_string());
     }
@@ -75,7 +76,7 @@ pub(super) fn loss(view: &View<'_>) -> Loss {
     if let Some(node) = silent.next() {
         return Loss::Waits(format!("{} has been reached", view.roster.name_of(node)));
     }
-    if let Some(what) = others().find_map(|record| in_the_way(view, record, &kept)) {
+    if let Some(what) = others().find_map(|record| resync_obstacle(view, record, &kept)) {
         return Loss::Waits(what);
     }
     if let Some(record) = refused_member(view.roster, &[view.inputs.me]) {
@@ -84,15 +85,15 @@ pub(super) fn loss(view: &View<'_>) -> Loss {
     if !others().any(|record| has_all_changes(record, view.inputs.me)) {
         return Loss::Waits("a member has all changes of the others".to_owned());
     }
-    Loss::Curable
+    Loss::Resyncable
 }
 
 /// What this node held before it was emptied, as long as it is kept.
-pub(super) fn findings(view: &View<'_>, plan: &mut Plan) {
+pub(super) fn add_findings(view: &View<'_>, plan: &mut Plan) {
     for file in &view.inputs.observed.exports {
         if file.ends_with(UNSENT) {
             plan.findings
-                .push(unsent(file, view.inputs.lifecycle.replaced));
+                .push(unsent_finding(file, view.inputs.lifecycle.replaced));
             continue;
         }
         plan.findings.push(Finding {
@@ -106,7 +107,7 @@ pub(super) fn findings(view: &View<'_>, plan: &mut Plan) {
     }
 }
 
-fn unsent(file: &str, is_replaced: bool) -> Finding {
+fn unsent_finding(file: &str, is_replaced: bool) -> Finding {
     let what = match is_replaced {
         true => "this node was replaced. The changes that it had not sent are on no other node",
         false => {
@@ -123,14 +124,18 @@ fn unsent(file: &str, is_replaced: bool) -> Finding {
 }
 
 /// Does a member lack changes of this node, for ever?
-fn lacks(view: &View<'_>, record: &NodeRecord, kept: &BTreeSet<NodeId>) -> bool {
+fn lacks_own_changes(view: &View<'_>, record: &NodeRecord, kept: &BTreeSet<NodeId>) -> bool {
     let edge = record.edges.get(&view.inputs.me);
     let says_so = edge.is_some_and(|edge| edge.state == EdgeState::NeedsResync);
     says_so || !kept.contains(&record.node)
 }
 
 /// What has to become so with one member before this node may be emptied.
-fn in_the_way(view: &View<'_>, record: &NodeRecord, kept: &BTreeSet<NodeId>) -> Option<String> {
+fn resync_obstacle(
+    view: &View<'_>,
+    record: &NodeRecord,
+    kept: &BTreeSet<NodeId>,
+) -> Option<String> {
     let name = &record.name;
     match takes_part(record) {
         Some(false) => return None,
@@ -140,7 +145,7 @@ fn in_the_way(view: &View<'_>, record: &NodeRecord, kept: &BTreeSet<NodeId>) -> 
     if view.inputs.observed.peers.get(&record.node) != Some(&Reach::Up) {
         return Some(format!("{name} answers"));
     }
-    if lacks(view, record, kept) {
+    if lacks_own_changes(view, record, kept) {
         let text = format!("{name}, which lacks changes of this node, has resynchronised");
         return Some(text);
     }

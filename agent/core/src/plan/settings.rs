@@ -6,7 +6,7 @@ use crate::observed::{PostgresFacts, SettingDrift, StartObstacle};
 use crate::server_module::{self, LIBRARIES};
 use crate::status::{Finding, FindingCode, Health};
 
-pub(super) fn check(inputs: &Inputs<'_>, postgres: &PostgresFacts, plan: &mut Plan) {
+pub(super) fn check_settings(inputs: &Inputs<'_>, postgres: &PostgresFacts, plan: &mut Plan) {
     if postgres.in_recovery {
         plan.findings.push(Finding {
             severity: Health::Critical,

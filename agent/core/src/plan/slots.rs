@@ -55,7 +55,7 @@ pub(super) fn forget_removed(view: &View<'_>, plan: &mut Plan) {
 }
 
 /// Slots for the members that will read from here, before this node takes its first write.
-pub(super) fn create(view: &View<'_>, plan: &mut Plan) {
+pub(super) fn plan_new_slots(view: &View<'_>, plan: &mut Plan) {
     let may_create = match view.inputs.lifecycle.stage {
         Stage::Founding => true,
         Stage::Joining(phase) => phase >= JoinPhase::Linking,
@@ -80,8 +80,8 @@ pub(super) fn create(view: &View<'_>, plan: &mut Plan) {
 }
 
 /// The members for whom a slot exists here and still holds what they need.
-pub(crate) fn holders(view_of: &SlotView<'_>) -> std::collections::BTreeSet<NodeId> {
-    let usable_slot = |slot: &SlotFacts| slot.wal_status != "lost" && !slot.made_anew;
+pub(crate) fn slot_holders(view_of: &SlotView<'_>) -> std::collections::BTreeSet<NodeId> {
+    let usable_slot = |slot: &SlotFacts| slot.wal_status != "lost" && !slot.recreated;
     let usable = |subscriber: NodeId, epoch: DataEpoch| {
         let suffix = slot_suffix((subscriber, epoch), view_of.me);
         view_of
@@ -102,13 +102,13 @@ pub(crate) fn holders(view_of: &SlotView<'_>) -> std::collections::BTreeSet<Node
 }
 
 /// Slots that somebody has dropped and made anew: what was written in between never arrives.
-pub(super) fn findings(view: &View<'_>, plan: &mut Plan) {
+pub(super) fn add_findings(view: &View<'_>, plan: &mut Plan) {
     for subscriber in view.roster.members() {
         let Some(epoch) = view.roster.epoch(subscriber) else {
             continue;
         };
         let slot = slot_of(view, (subscriber, epoch)).and_then(|s| view.postgres.slots.get(s));
-        if slot.is_some_and(|slot| slot.made_anew) {
+        if slot.is_some_and(|slot| slot.recreated) {
             let name = view.roster.name_of(subscriber);
             plan.findings.push(Finding {
                 severity: Health::Critical,
@@ -123,7 +123,7 @@ pub(super) fn findings(view: &View<'_>, plan: &mut Plan) {
     }
 }
 
-/// What [`holders`] looks at.
+/// What [`slot_holders`] looks at.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct SlotView<'a> {
     pub(crate) me: (NodeId, DataEpoch),
@@ -141,8 +141,8 @@ pub(super) fn end_stale_senders(view: &View<'_>, plan: &mut Plan) {
             continue;
         };
         let active = view.postgres.slots.get(slot).is_some_and(|s| s.active);
-        let is_stale = returned(view, subscriber) || unread(view, record, slot);
-        if active && is_stale && !super::suspended(view.roster).contains(&subscriber) {
+        let is_stale = has_returned(view, subscriber) || is_unread(view, record, slot);
+        if active && is_stale && !super::suspended_members(view.roster).contains(&subscriber) {
             let slot = slot.clone();
             plan.actions
                 .push(Action::EndStaleSender { subscriber, slot });
@@ -151,7 +151,7 @@ pub(super) fn end_stale_senders(view: &View<'_>, plan: &mut Plan) {
 }
 
 /// Has the subscriber been away, and its sender not been ended since it came back?
-fn returned(view: &View<'_>, subscriber: NodeId) -> bool {
+fn has_returned(view: &View<'_>, subscriber: NodeId) -> bool {
     let memory = view.inputs.memory;
     let ended = |at: &Mono| {
         let ended = memory.senders_ended.get(&subscriber);
@@ -170,7 +170,7 @@ fn returned(view: &View<'_>, subscriber: NodeId) -> bool {
 /// [`UNREAD_BEFORE_END`]. When its word is late a sender that lives is ended, and the subscriber
 /// connects again; so that this can't go on for ever, each version of its record ends one sender
 /// at most, and the pause doubles.
-fn unread(view: &View<'_>, record: &NodeRecord, slot: &str) -> bool {
+fn is_unread(view: &View<'_>, record: &NodeRecord, slot: &str) -> bool {
     let Inputs { now, memory, .. } = *view.inputs;
     let says_so = record
         .edges

@@ -1,10 +1,10 @@
 //! What is received but not applied. A spool may have the only copy of a commit, so its subscription runs until it is drained.
 
-use super::history::distrusted;
+use super::history::distrust_reason;
 use super::relays::Inbound;
 use super::{HEARTBEAT_FRESH, Plan, View};
 use crate::action::Action;
-use crate::guard::in_words;
+use crate::guard::format_size;
 use crate::ids::NodeId;
 use crate::lifecycle::Stage;
 use crate::observed::{ReceiverFacts, Route, SubscriptionFacts};
@@ -26,7 +26,7 @@ pub(super) fn must_drain(view: &View<'_>, provider: NodeId, facts: &Subscription
 /// Must the receiver stay away from its provider, although the subscription runs?
 pub(super) fn is_closed(view: &View<'_>, provider: NodeId, facts: &SubscriptionFacts) -> bool {
     let record = view.roster.records.get(&provider);
-    record.is_none_or(|record| distrusted(view.inputs, record).is_some())
+    record.is_none_or(|record| distrust_reason(view.inputs, record).is_some())
         && (must_drain(view, provider, facts)
             || facts.order.route == Route::Closed && facts.enabled)
 }
@@ -37,7 +37,7 @@ pub(super) fn wind_down(
     plan: &mut Plan,
     provider: NodeId,
     (name, facts): (&str, &SubscriptionFacts),
-    because: String,
+    reason: String,
 ) {
     let halts = view
         .inputs
@@ -51,7 +51,7 @@ pub(super) fn wind_down(
     match (facts.enabled, must_drain(view, provider, facts) && !halts) {
         (true, false) => plan.actions.push(Action::DisableSubscription {
             subscription,
-            because,
+            reason,
         }),
         (false, true) if has_route => plan.actions.push(Action::EnableSubscription {
             provider,
@@ -61,7 +61,7 @@ pub(super) fn wind_down(
     }
 }
 
-pub(super) fn report(receiver: ReceiverFacts) -> SpoolReport {
+pub(super) fn spool_report(receiver: ReceiverFacts) -> SpoolReport {
     SpoolReport {
         is_receiving: receiver
             .silent_for
@@ -72,10 +72,10 @@ pub(super) fn report(receiver: ReceiverFacts) -> SpoolReport {
 }
 
 /// For an edge that is late although its changes arrive.
-pub(super) fn behind(name: &str, spool: SpoolReport) -> Finding {
+pub(super) fn backlog_finding(name: &str, spool: SpoolReport) -> Finding {
     let waiting = match spool.bytes {
         0 => String::new(),
-        bytes => format!(": {} wait on this node's disk", in_words(bytes)),
+        bytes => format!(": {} wait on this node's disk", format_size(bytes)),
     };
     Finding {
         severity: Health::Degraded,
@@ -85,7 +85,7 @@ pub(super) fn behind(name: &str, spool: SpoolReport) -> Finding {
     }
 }
 
-pub(super) fn findings(view: &View<'_>, inbound: &Inbound<'_>, plan: &mut Plan) {
+pub(super) fn add_findings(view: &View<'_>, inbound: &Inbound<'_>, plan: &mut Plan) {
     for (provider, (_, facts)) in &inbound.subscriptions {
         let (name, receiver) = (view.roster.name_of(*provider), facts.order.receiver);
         if receiver.is_full {

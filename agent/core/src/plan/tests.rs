@@ -225,7 +225,7 @@ fn unread() -> World {
     edge.state = EdgeState::Down;
     let long_ago = Mono(NOW.0 - 2_000);
     for since in [long_ago, NOW] {
-        world.memory.note(&world.observed, since);
+        world.memory.note_observation(&world.observed, since);
         let roster = world.roster.as_ref().unwrap();
         world.memory.note_roster(node(1), roster, since);
     }
@@ -243,7 +243,7 @@ fn a_sender_that_its_subscriber_does_not_read_is_ended() {
     for slot in connects.postgres_mut().slots.values_mut() {
         slot.sender = Some(101);
     }
-    connects.memory.note(&connects.observed, NOW);
+    connects.memory.note_observation(&connects.observed, NOW);
     assert_eq!(connects.text(), "", "a sender that has only just begun");
     let mut early = unread();
     early.memory.unread.get_mut(&node(2)).unwrap().since = Mono(NOW.0 - 1_900);
@@ -476,7 +476,9 @@ fn what_arrives_ends_the_pauses_between_kicks() {
     for _ in 0..5 {
         world.memory.note_kick(&subscription, Mono(NOW.0 - 10_000));
     }
-    world.memory.note(&world.observed, Mono(NOW.0 - 9_000));
+    world
+        .memory
+        .note_observation(&world.observed, Mono(NOW.0 - 9_000));
     assert!(
         world.memory.kicked.contains_key(&subscription),
         "nothing has come through it yet"
@@ -489,10 +491,14 @@ fn what_arrives_ends_the_pauses_between_kicks() {
         seen_at: NOW,
     };
     world.postgres_mut().heartbeats.insert(node(2), heartbeat);
-    world.memory.note(&world.observed, Mono(NOW.0 - 8_000));
+    world
+        .memory
+        .note_observation(&world.observed, Mono(NOW.0 - 8_000));
     assert!(!world.memory.kicked.contains_key(&subscription));
     world.subscription_mut(2).worker = false;
-    world.memory.note(&world.observed, Mono(NOW.0 - 900));
+    world
+        .memory
+        .note_observation(&world.observed, Mono(NOW.0 - 900));
     let kick = "do reconnect to 00000002 (it is down, and its provider answers)\n";
     assert!(world.text().starts_with(kick), "{}", world.text());
 }

@@ -1,6 +1,6 @@
 //! The plan of a witness, which has no server, and what all nodes report about one.
 
-use super::{Inputs, Plan, reach};
+use super::{Inputs, Plan, reach_of};
 use crate::action::Action;
 use crate::lifecycle::Stage;
 use crate::observed::Reach;
@@ -8,7 +8,7 @@ use crate::record::JoinPhase;
 use crate::status::{Finding, FindingCode, Health, WaitingOn};
 use crate::upgrade::witness_obstacle;
 
-pub(super) fn advance(inputs: &Inputs<'_>, plan: &mut Plan) {
+pub(super) fn advance_stage(inputs: &Inputs<'_>, plan: &mut Plan) {
     let Some(roster) = inputs
         .roster
         .filter(|_| inputs.lifecycle.quarantined.is_none())
@@ -30,7 +30,7 @@ pub(super) fn advance(inputs: &Inputs<'_>, plan: &mut Plan) {
 }
 
 /// No edge shows that a witness is down, and a witness has none that would show it of a member.
-pub(super) fn findings(inputs: &Inputs<'_>, plan: &mut Plan) {
+pub(super) fn add_findings(inputs: &Inputs<'_>, plan: &mut Plan) {
     let Some(roster) = inputs
         .roster
         .filter(|_| inputs.lifecycle.stage == Stage::Ready)
@@ -39,7 +39,7 @@ pub(super) fn findings(inputs: &Inputs<'_>, plan: &mut Plan) {
     };
     let is_silent = |node: &_| {
         (inputs.policy.is_witness || roster.is_witness(*node))
-            && reach(inputs, *node) == Reach::Down
+            && reach_of(inputs, *node) == Reach::Down
     };
     for node in roster.everyone().into_iter().filter(is_silent) {
         let name = roster.name_of(node);

@@ -4,7 +4,7 @@
 
 use super::{MergeOutcome, MergeRefused, Roster};
 use crate::ids::NodeId;
-use crate::publish::says_the_same;
+use crate::publish::has_same_content;
 use crate::tables::Catalog;
 use std::collections::BTreeMap;
 
@@ -41,7 +41,7 @@ impl Roster {
         let mut roster = self.clone();
         let mut theirs = theirs.clone();
         let own = theirs.remove_record(me);
-        let vouched = own.is_some_and(|record| roster.history.vouch(&record));
+        let vouched = own.is_some_and(|record| roster.history.note_own_record(&record));
         let outcome = roster.merge(&theirs)?;
         let is_decided = roster.lineage != self.lineage || roster.config != self.config;
         if outcome.is_empty() && !vouched && !is_decided {
@@ -56,7 +56,7 @@ impl Roster {
             let cached = catalogs.get(&new.node).map(|catalog| catalog.digest);
             let known_catalogs = [old.map(|old| old.catalog), own_catalog, cached];
             persist |= old.is_none();
-            replan |= old.is_none_or(|old| !says_the_same(old, new));
+            replan |= old.is_none_or(|old| !has_same_content(old, new));
             fetch_catalogs |= !known_catalogs.contains(&Some(new.catalog));
         }
         Ok(Some(RosterUpdate {

@@ -96,7 +96,7 @@ struct Subject<'a> {
 
 impl<'a> Subject<'a> {
     fn of(finding: &'a Finding, me: &'a str, nodes: &[&'a str]) -> Subject<'a> {
-        let (code, at, text) = match shared::unwrap(finding) {
+        let (code, at, text) = match shared::split_member_finding(finding) {
             Some((code, at, text)) => (Some(code), at, text),
             None => (finding.code.known(), vec![me], finding.text.as_str()),
         };
@@ -111,7 +111,7 @@ impl<'a> Subject<'a> {
         }
     }
 
-    fn is(&self, codes: &[Code]) -> bool {
+    fn has_code(&self, codes: &[Code]) -> bool {
         self.code.is_some_and(|code| codes.contains(&code))
     }
 
@@ -120,13 +120,13 @@ impl<'a> Subject<'a> {
     }
 
     /// The nodes that it takes out of replication.
-    fn out(&self) -> &[&'a str] {
+    fn unavailable_nodes(&self) -> &[&'a str] {
         let is_vital = || VITAL.iter().any(|name| self.text.starts_with(name));
-        if self.is(&[Code::PeerUnreachable]) {
+        if self.has_code(&[Code::PeerUnreachable]) {
             &self.about
         } else if self.is_critical
-            && self.is(&OUTAGES)
-            && (!self.is(&[Code::SettingDrift]) || is_vital())
+            && self.has_code(&OUTAGES)
+            && (!self.has_code(&[Code::SettingDrift]) || is_vital())
         {
             &self.at
         } else {
@@ -135,20 +135,20 @@ impl<'a> Subject<'a> {
     }
 
     fn explains(&self, other: &Subject<'_>) -> bool {
-        let out = self.out();
+        let out = self.unavailable_nodes();
         let within = |nodes: &[&str], all: &[&str]| {
             !nodes.is_empty() && nodes.iter().all(|it| all.contains(it))
         };
         if out.is_empty() {
-            return self.is(&EDGE_FAULTS)
-                && other.is(&[Code::EdgeDown, Code::EdgeSlow])
+            return self.has_code(&EDGE_FAULTS)
+                && other.has_code(&[Code::EdgeDown, Code::EdgeSlow])
                 && within(&other.at, &self.at)
                 && within(&other.about, &self.about);
         }
         let is_own = within(&other.at, out);
-        is_own && (other.is(&OF_ITSELF) || other.outage_rank() > self.outage_rank())
-            || other.is(&OF_ITS_EDGES) && (is_own || within(&other.about, out))
-            || other.is(&OF_THE_MESH)
+        is_own && (other.has_code(&OF_ITSELF) || other.outage_rank() > self.outage_rank())
+            || other.has_code(&OF_ITS_EDGES) && (is_own || within(&other.about, out))
+            || other.has_code(&OF_THE_MESH)
     }
 }
 
@@ -157,16 +157,22 @@ impl<'a> Subject<'a> {
 pub fn of_report(report: &StatusReport) -> Vec<Cause<'_>> {
     let members = report.members.iter().chain(&report.witnesses);
     let nodes: Vec<&str> = members.map(|it| it.name.as_str()).collect();
-    fold(&report.findings, &report.answered_by.name, &nodes)
+    fold_findings(&report.findings, &report.answered_by.name, &nodes)
 }
 
 /// The same for the findings of the node `me` in a mesh of these nodes.
 #[must_use]
-pub fn fold<'a>(findings: &'a [Finding], me: &str, nodes: &[&str]) -> Vec<Cause<'a>> {
+pub fn fold_findings<'a>(findings: &'a [Finding], me: &str, nodes: &[&str]) -> Vec<Cause<'a>> {
     let subjects = findings.iter().map(|it| (it, Subject::of(it, me, nodes)));
     let mut all: Vec<(&Finding, Subject<'_>)> = subjects.collect();
     // Every cause comes before what it can explain.
-    all.sort_by_key(|(_, it)| (it.out().is_empty(), it.outage_rank(), !it.is(&EDGE_FAULTS)));
+    all.sort_by_key(|(_, it)| {
+        (
+            it.unavailable_nodes().is_empty(),
+            it.outage_rank(),
+            !it.has_code(&EDGE_FAULTS),
+        )
+    });
     let mut causes: Vec<(Subject<'_>, Cause<'a>)> = Vec::new();
     for (finding, subject) in all {
         match causes
@@ -187,7 +193,7 @@ pub fn fold<'a>(findings: &'a [Finding], me: &str, nodes: &[&str]) -> Vec<Cause<
     causes.sort_by_key(|(subject, cause)| {
         (
             Reverse(cause.severity()),
-            subject.out().is_empty(),
+            subject.unavailable_nodes().is_empty(),
             position(cause),
         )
     });
@@ -211,7 +217,7 @@ mod tests {
             let all = [cause.finding].into_iter().chain(cause.consequences);
             all.map(|it| it.code.as_str()).collect::<Vec<_>>().join(" ")
         };
-        let causes = fold(&findings, "db1", &["db1", "db2", "db3"]);
+        let causes = fold_findings(&findings, "db1", &["db1", "db2", "db3"]);
         causes.into_iter().map(line).collect()
     }
 

@@ -45,7 +45,10 @@ pub struct MemberFinding<'a> {
 
 /// The members' findings that `own` doesn't have; equal ones once.
 #[must_use]
-pub fn news<'a>(own: &[Finding], members: &'a [MemberReport]) -> Vec<MemberFinding<'a>> {
+pub fn additional_findings<'a>(
+    own: &[Finding],
+    members: &'a [MemberReport],
+) -> Vec<MemberFinding<'a>> {
     let mut news: Vec<MemberFinding<'a>> = Vec::new();
     for member in members {
         for finding in &member.findings {
@@ -74,7 +77,7 @@ pub fn news<'a>(own: &[Finding], members: &'a [MemberReport]) -> Vec<MemberFindi
 
 /// The code and the members of a finding that [`of_members`] has made, and the members' own text.
 #[must_use]
-pub fn unwrap(finding: &Finding) -> Option<(FindingCode, Vec<&str>, &str)> {
+pub fn split_member_finding(finding: &Finding) -> Option<(FindingCode, Vec<&str>, &str)> {
     (finding.code.known() == Some(FindingCode::MemberProblem)).then_some(())?;
     let (code, rest) = finding.text.split_once(" on ")?;
     let (names, text) = rest.split_once(": ")?;
@@ -104,7 +107,7 @@ pub fn of_members(own: &[Finding], members: &[MemberReport]) -> Vec<Finding> {
             command: format!("on {names}: {}", finding.command),
         }
     };
-    news(own, members)
+    additional_findings(own, members)
         .into_iter()
         .filter(is_shown)
         .map(relay)

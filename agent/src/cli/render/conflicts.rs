@@ -1,7 +1,9 @@
 //! The conflicts that a node has detected.
 
 use super::{Align, Page, Table, Tint, words};
-use pgaa_core::conflicts::report::{ConflictReport, ConflictsReport, Counts, Hot, ShownConflict};
+use pgaa_core::conflicts::report::{
+    ConflictCounts, ConflictReport, ConflictsReport, HotSpot, ShownConflict,
+};
 
 /// Tables, keys and pairs that are shown at most.
 const HOT_SHOWN: usize = 5;
@@ -28,7 +30,7 @@ pub fn write(page: &mut Page, report: &ConflictReport) {
     }
 }
 
-fn sum(counts: &Counts) -> String {
+fn sum(counts: &ConflictCounts) -> String {
     let mut text = format!(
         "conflicts: {}; routine updates of other nodes' rows: {}",
         counts.conflicts, counts.ordinary
@@ -45,7 +47,7 @@ fn sum(counts: &Counts) -> String {
     text
 }
 
-fn hot(page: &mut Page, what: &str, list: &[Hot]) {
+fn hot(page: &mut Page, what: &str, list: &[HotSpot]) {
     if list.is_empty() {
         return;
     }

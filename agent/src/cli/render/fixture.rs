@@ -165,7 +165,7 @@ pub fn mesh() -> StatusReport {
         }),
         node: LocalReport {
             state: NodeState::Ready,
-            because: "every subscription works in both directions".into(),
+            reason: "every subscription works in both directions".into(),
             gate_open: true,
             ordinal: Some(Ordinal(1)),
             certificate_expires: Some(Wall(NOW.0 + 89 * 86_400_000)),
@@ -214,7 +214,7 @@ pub fn mesh() -> StatusReport {
                 lacking: ["node-2".to_owned()].into(),
                 differing: [].into(),
                 unknown: ["node-3".to_owned()].into(),
-                because: "node-2 lacks it; node-3 could not be asked".into(),
+                reason: "node-2 lacks it; node-3 could not be asked".into(),
             }],
             unreplicated: unreplicated(),
         },
@@ -259,7 +259,7 @@ fn local() -> LocalReport {
         state: NodeState::Forming,
         phase: None,
         progress: None,
-        because: "peers answer, none is a member".into(),
+        reason: "peers answer, none is a member".into(),
         since: Wall(NOW.0 - 300_000),
         gate_open: false,
         ordinal: None,
@@ -329,7 +329,7 @@ pub fn joining() -> StatusReport {
     report.waiting_on = vec![WaitingOn::new("join", "the join (copying)")];
     report.node.state = NodeState::Joining;
     report.node.phase = Some(JoinPhase::Copying);
-    report.node.because = "joining: copying".into();
+    report.node.reason = "joining: copying".into();
     report.node.progress = Some(Progress {
         what: "copying public.orders".into(),
         bytes_done: 700_000_000,

@@ -4,7 +4,7 @@ use super::{Page, Tint, backup, conflicts, members, proof, topology, unreplicate
 use pgaa_core::status::causes::{self, Cause};
 use pgaa_core::status::{EnforcedFor, FindingCode};
 use pgaa_core::status::{Finding, Health, LocalReport, Progress, StatusReport, shared};
-use pgaa_core::text::counted;
+use pgaa_core::text::count_noun;
 
 /// With more nodes than this the matrix would crowd out everything else; `topology` has it.
 const MATRIX_NODES_MAX: usize = 7;
@@ -91,7 +91,7 @@ fn local(page: &mut Page, report: &StatusReport) {
         .phase
         .map(|phase| format!(" ({})", phase.label()))
         .unwrap_or_default();
-    let because = if node.because.is_empty() { "" } else { ": " };
+    let because = if node.reason.is_empty() { "" } else { ": " };
     let state = format!("{}{phase}", node.state.label());
     let since = words::age_of(node.since, report.answered_by.at);
     let since = if since == "now" {
@@ -102,7 +102,7 @@ fn local(page: &mut Page, report: &StatusReport) {
     let text = format!(
         "is {} {since}{because}{}",
         page.tinted(members::tint_of(node.state), &state),
-        page.clean(&node.because)
+        page.clean(&node.reason)
     );
     // The label is bold; what follows holds colour already, so it isn't cleaned once more.
     let name = page.clean(&report.answered_by.name);
@@ -124,7 +124,7 @@ fn local(page: &mut Page, report: &StatusReport) {
         page.paragraph("  ", Tint::Odd, &text);
     }
     if let Some(error) = &node.postgres_error
-        && !node.because.contains(error.as_str())
+        && !node.reason.contains(error.as_str())
     {
         page.paragraph(
             "  ",
@@ -329,7 +329,7 @@ fn tables(page: &mut Page, report: &StatusReport) {
         page.paragraph(
             &format!("  {}  ", page.clean(&waiting.table)),
             Tint::Odd,
-            &waiting.because,
+            &waiting.reason,
         );
     }
     let more = tables.waiting.len().saturating_sub(TABLES_SHOWN_MAX);
@@ -357,14 +357,14 @@ fn rows(page: &mut Page, report: &StatusReport) {
     if rows.waiting > 0 {
         let text = format!(
             "{} being compared with the other nodes",
-            counted(rows.waiting, "row or table is", "rows or tables are")
+            count_noun(rows.waiting, "row or table is", "rows or tables are")
         );
         page.paragraph("  ", Tint::Plain, &text);
     }
     if rows.repaired > 0 {
         let text = format!(
             "{} repaired since the agent started: select * from pgaa.repairs",
-            counted(
+            count_noun(
                 rows.repaired,
                 "row was not the same on all nodes and was",
                 "rows were not the same on all nodes and were"
@@ -436,7 +436,7 @@ fn write_causes(page: &mut Page, causes: &[Cause<'_>]) {
 fn consequences(cause: &Cause<'_>) -> String {
     let mut names: Vec<String> = Vec::new();
     for finding in &cause.consequences {
-        let name = match shared::unwrap(finding) {
+        let name = match shared::split_member_finding(finding) {
             Some((code, members, _)) => format!("{code} on {}", members.join(" and ")),
             None => finding.code.to_string(),
         };

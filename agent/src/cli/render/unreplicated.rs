@@ -1,7 +1,7 @@
 //! What isn't replicated, and so never compared.
 
 use super::{Page, Tint};
-use pgaa_core::unreplicated::{Unreplicated, UnreplicatedKind, named};
+use pgaa_core::unreplicated::{Unreplicated, UnreplicatedKind, abbreviate_names};
 use pgaa_core::verify::{Uncompared, UncomparedReport};
 
 /// Names of one kind that `status` shows, and that `verify` does.
@@ -47,12 +47,12 @@ pub fn write_uncompared(page: &mut Page, report: &UncomparedReport, nodes: &[Str
         page.heading("NOT COMPARED", "because it is not replicated");
     }
     for table in &report.waiting {
-        let text = format!("{}: {}", table.table, table.because);
+        let text = format!("{}: {}", table.table, table.reason);
         page.paragraph("  ", Tint::Plain, &text);
     }
     for one in &report.found {
         let count = one.counts.iter().flatten().copied().max().unwrap_or(0);
-        let names = named(&one.names, count, NAMED_BY_VERIFY);
+        let names = abbreviate_names(&one.names, count, NAMED_BY_VERIFY);
         line(page, one.kind, count, &names, &counts(one, nodes));
         advise(page, one.kind, &one.names);
     }

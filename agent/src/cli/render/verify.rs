@@ -1,7 +1,7 @@
 //! The outcome of a comparison of all nodes.
 
 use super::{Align, Page, Table, Tint, orphans, structure, unreplicated, words};
-use pgaa_core::text::counted;
+use pgaa_core::text::count_noun;
 use pgaa_core::verify::{ComparisonReport, ComparisonResult, TableReport};
 
 /// Rows of one table that are shown at most; `-o json` has them all.
@@ -72,7 +72,7 @@ fn outcome_cell(table: &TableReport) -> (String, Tint) {
     match (table.finding(), &table.problem) {
         (_, Some(_)) => ("could not be compared".to_owned(), Tint::Odd),
         (ComparisonResult::Equal, None) if differ > 0 => (
-            counted(
+            count_noun(
                 differ,
                 "row differed and was repaired",
                 "rows differed and were repaired",
@@ -84,7 +84,7 @@ fn outcome_cell(table: &TableReport) -> (String, Tint) {
             ("more rows may differ; stopped early".to_owned(), Tint::Odd)
         }
         (ComparisonResult::Open, None) => {
-            let rows = counted(table.undecided.len(), "row", "rows");
+            let rows = count_noun(table.undecided.len(), "row", "rows");
             (format!("{rows} changed during every comparison"), Tint::Odd)
         }
         (ComparisonResult::Different, None) if table.cut_short => (
@@ -94,10 +94,10 @@ fn outcome_cell(table: &TableReport) -> (String, Tint) {
         (ComparisonResult::Different, None) => {
             let open = table.different.iter().filter(|row| !row.repaired).count() as u64;
             let text = match open == differ {
-                true => counted(differ, "row differs", "rows differ"),
+                true => count_noun(differ, "row differs", "rows differ"),
                 false => format!(
                     "{differ} rows differed, {}",
-                    counted(open, "still does", "still do")
+                    count_noun(open, "still does", "still do")
                 ),
             };
             (text, Tint::Bad)

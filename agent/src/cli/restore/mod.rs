@@ -36,7 +36,7 @@ use pgaa_core::restore::found::Role;
 use pgaa_core::restore::lost::LostReport;
 use pgaa_core::restore::order::parents_first;
 use pgaa_core::status::SCHEMA_VERSION;
-use pgaa_core::text::counted;
+use pgaa_core::text::count_noun;
 use serde_json::json;
 use std::io::{self, BufRead, IsTerminal, Write};
 use std::os::unix::fs::MetadataExt;
@@ -413,7 +413,7 @@ fn confirm_recovery(report: &LostReport, changed: bool) -> Result<(), CommandFai
         true => format!(", and sets {differing} to what they were"),
         false => String::new(),
     };
-    let rows = counted(deleted, "row", "rows");
+    let rows = count_noun(deleted, "row", "rows");
     print(&format!(
         "{}\nThis inserts {rows} again{also}. Triggers fire, and all nodes get them.\n\
          Type yes to go on: ",

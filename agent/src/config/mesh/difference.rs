@@ -45,7 +45,7 @@ fn lines(
     };
     let changed = names
         .into_iter()
-        .filter(|name| before.shown(name) != after.shown(name));
+        .filter(|name| before.display_value(name) != after.display_value(name));
     changed
         .flat_map(|name| [line('-', before, name), line('+', after, name)])
         .flatten()

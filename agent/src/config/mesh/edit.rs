@@ -217,7 +217,7 @@ pub fn document(mesh: &MeshConfig) -> String {
     let mut sections: BTreeMap<&str, String> = [(PARAMETERS, String::new())].into();
     for name in mesh.names() {
         let (section, leaf) = name.split_once('.').unwrap_or(("", name));
-        let value = mesh.shown(name).unwrap_or_default();
+        let value = mesh.display_value(name).unwrap_or_default();
         let _ = writeln!(
             sections.entry(section).or_default(),
             "{} = {value}",

@@ -18,7 +18,7 @@ use crate::postgres::{Flush, Gate, SequenceFix};
 use crate::trust::TokenId;
 use crate::trust::tokens::{TokenListing, TokenRefused};
 use anyhow::{Context, bail};
-use pgaa_core::conflicts::report::{ConflictReport, Query};
+use pgaa_core::conflicts::report::{ConflictQuery, ConflictReport};
 use pgaa_core::founding::Released;
 use pgaa_core::ids::NodeId;
 use pgaa_core::lifecycle::{Lifecycle, Stage};
@@ -63,25 +63,28 @@ impl ControlHost for ControlService {
 
     async fn act(&self, act: Act) -> ActOutcome {
         let _ = tokio::time::timeout(FIRST_OBSERVATION_MAX, self.0.await_first_observation()).await;
-        match perform(&self.0, act).await {
+        match perform_act(&self.0, act).await {
             Ok(outcome) => outcome,
             Err(error) => ActOutcome::refused(format!("{error:#}")),
         }
     }
 
-    fn verify(&self, wish: ComparisonRequest) -> anyhow::Result<mpsc::Receiver<ComparisonUpdate>> {
+    fn verify(
+        &self,
+        request: ComparisonRequest,
+    ) -> anyhow::Result<mpsc::Receiver<ComparisonUpdate>> {
         ensure_server(&self.0)?;
-        verify::start_comparison(&self.0.for_rows, wish)
+        verify::start_comparison(&self.0.for_rows, request)
     }
 
-    async fn conflicts(&self, query: Query) -> anyhow::Result<ConflictReport> {
+    async fn conflicts(&self, query: ConflictQuery) -> anyhow::Result<ConflictReport> {
         ensure_server(&self.0)?;
-        conflicts::report(&self.0.for_conflicts, query).await
+        conflicts::build_report(&self.0.for_conflicts, query).await
     }
 }
 
 /// Would it be done in the name of the member whose copy this machine is?
-fn speaks(act: &Act) -> bool {
+fn uses_member_identity(act: &Act) -> bool {
     match act {
         Act::TokenCreate { .. }
         | Act::TokenRevoke { .. }
@@ -139,8 +142,8 @@ fn ensure_server(node: &AgentState) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn perform(node: &Arc<DaemonContext>, act: Act) -> anyhow::Result<ActOutcome> {
-    if node.cluster.lifecycle().copied && speaks(&act) {
+async fn perform_act(node: &Arc<DaemonContext>, act: Act) -> anyhow::Result<ActOutcome> {
+    if node.cluster.lifecycle().copied && uses_member_identity(&act) {
         bail!("this machine is a copy of a member and can't act as that member: pgaa-agent status");
     }
     if !needs_no_server(&act) {
@@ -156,18 +159,18 @@ async fn perform(node: &Arc<DaemonContext>, act: Act) -> anyhow::Result<ActOutco
         Act::SequencesFix {
             sequences: names,
             dry_run,
-        } => sequences(node, &names, dry_run).await,
+        } => assign_ranges(node, &names, dry_run).await,
         Act::SchemaLog { limit } => history::show_log(&node.for_schema, limit).await,
-        Act::Doctor => doctor::check(&node.for_health).await,
+        Act::Doctor => doctor::run_checkup(&node.for_health).await,
         Act::Purge {
             older_than,
             dry_run,
-        } => conflicts::expiry::purge(&node.for_conflicts, older_than, dry_run).await,
+        } => conflicts::expiry::purge_history(&node.for_conflicts, older_than, dry_run).await,
         Act::SchemaCheck => history::check_schemas(&node.for_schema).await,
         Act::SchemaAllowWithout { node: wanted } => {
             schema::allow_without(&node.for_schema, &wanted)
         }
-        Act::Leave { force } => leave(node, force).await,
+        Act::Leave { force } => begin_leave(node, force).await,
         Act::Forget {
             node: wanted,
             force,
@@ -192,7 +195,7 @@ async fn perform(node: &Arc<DaemonContext>, act: Act) -> anyhow::Result<ActOutco
         Act::RestartPostgres => config::restart::on_request(&node.for_config, false)
             .await
             .map(ActOutcome::done),
-        Act::Config(act) => config::perform(&node.for_config, act).await,
+        Act::Config(act) => config::perform_act(&node.for_config, act).await,
         Act::CheckRepairs => crate::daemon::rows::check::ensure_repaired(&node.for_rows)
             .await
             .map(|()| ActOutcome::done("")),
@@ -202,11 +205,11 @@ async fn perform(node: &Arc<DaemonContext>, act: Act) -> anyhow::Result<ActOutco
         Act::SkipTransaction {
             node: provider,
             transaction,
-        } => conflicts::skip(&node.for_conflicts, &provider, &transaction).await,
+        } => conflicts::skip_transaction(&node.for_conflicts, &provider, &transaction).await,
         Act::DecideConflict {
             conflict,
             apply_remote,
-        } => conflicts::decide(&node.for_conflicts, conflict, apply_remote).await,
+        } => conflicts::decide_conflict(&node.for_conflicts, conflict, apply_remote).await,
         Act::Incident(act) => incidents::perform_act(&node.for_rows, act).await,
         Act::PromiseRelease { candidate } => promise_release(node, candidate),
         Act::BackupOwner { move_to: None } => backup::show_owner(&node.for_backup),
@@ -215,7 +218,7 @@ async fn perform(node: &Arc<DaemonContext>, act: Act) -> anyhow::Result<ActOutco
         } => backup::move_to(&node.for_backup, &wanted).await,
         Act::BackupList => backup::list_backups(&node.for_backup).await,
         Act::BackupRun { kind } => backup::run_now(&node.for_backup, kind),
-        Act::Rejoin { node: named } => rejoin(node, &named).await,
+        Act::Rejoin { node: named } => begin_rejoin(node, &named).await,
     }
 }
 
@@ -237,7 +240,7 @@ fn token_create(
         .create(node.clocks.wall(), ttl, machines)?;
     node.for_cluster.trust.notify_tokens_changed();
     let text = token.reveal();
-    node.event(EventKind::TokenCreated, "a join token was created");
+    node.record_event(EventKind::TokenCreated, "a join token was created");
     let document = json!({ "token": text.as_str(), "ttl_s": ttl.as_secs(), "machines": machines });
     Ok(ActOutcome::done(text.as_str()).with_json(document))
 }
@@ -286,7 +289,7 @@ fn token_revoke(node: &DaemonContext, id: &str) -> anyhow::Result<ActOutcome> {
         "join token {} is revoked; members enrolled with it stay",
         id.as_str()
     );
-    node.event(EventKind::TokenRevoked, text.clone());
+    node.record_event(EventKind::TokenRevoked, text.clone());
     Ok(ActOutcome::done(text))
 }
 
@@ -312,7 +315,7 @@ fn full_names(names: &[String], known: &[SequenceFix]) -> anyhow::Result<Vec<Str
     names.iter().map(full).collect()
 }
 
-async fn sequences(
+async fn assign_ranges(
     node: &DaemonContext,
     names: &[String],
     dry_run: bool,
@@ -339,7 +342,7 @@ async fn sequences(
         (_, false) => format!("gave each node its own values of {names}"),
     };
     if !dry_run && !changed.is_empty() {
-        node.event(EventKind::SequencesFixed, text.clone());
+        node.record_event(EventKind::SequencesFixed, text.clone());
     }
     Ok(ActOutcome::done(text).with_json(sequence_rows(&fixes)))
 }
@@ -378,7 +381,7 @@ fn sequence_rows(fixes: &[SequenceFix]) -> Value {
 }
 
 /// Shuts the gate, notes the heartbeat that closes the stream, and lets the plan do the rest.
-async fn leave(node: &Arc<DaemonContext>, force: bool) -> anyhow::Result<ActOutcome> {
+async fn begin_leave(node: &Arc<DaemonContext>, force: bool) -> anyhow::Result<ActOutcome> {
     match node.cluster.lifecycle().stage {
         Stage::Ready | Stage::Leaving => {}
         Stage::Left => return Ok(ActOutcome::done("this node has left already")),
@@ -405,7 +408,7 @@ async fn leave(node: &Arc<DaemonContext>, force: bool) -> anyhow::Result<ActOutc
         );
     }
     membership::ensure_removable(node)?;
-    let lacking = lacking(node);
+    let lacking = members_with_gaps(node);
     if !force && !lacking.is_empty() {
         bail!(
             "{} changes of this node, and would lack them for good: see pgaa-agent status there. To leave anyway: \
@@ -421,13 +424,13 @@ async fn leave(node: &Arc<DaemonContext>, force: bool) -> anyhow::Result<ActOutc
         drained = Some(drain_node(&node.for_failover, "this node leaves the mesh").await);
     }
     server_conf::set_gate(node, Gate::Shut).await?;
-    let last = node.beat(Flush::Now).await?;
+    let last = node.write_heartbeat(Flush::Now).await?;
     node.cluster.update_lifecycle(|lifecycle| {
         lifecycle.stage = Stage::Leaving;
         lifecycle.leave_after.get_or_insert(last);
         lifecycle.leave_by_force |= force;
     })?;
-    node.event(
+    node.record_event(
         EventKind::Leaving,
         "this node leaves the mesh: client connections are blocked",
     );
@@ -438,7 +441,7 @@ async fn leave(node: &Arc<DaemonContext>, force: bool) -> anyhow::Result<ActOutc
 }
 
 /// The ready members that have lost what they need next from this node.
-fn lacking(node: &AgentState) -> Vec<String> {
+fn members_with_gaps(node: &AgentState) -> Vec<String> {
     let me = node.id();
     let lacks = |record: &NodeRecord| {
         let edge = record.edges.get(&me);
@@ -462,7 +465,7 @@ fn found_only_me(node: &DaemonContext, holder: Option<NodeId>) -> anyhow::Result
     }
     drop(machine);
     node.for_cluster.formation.wake();
-    node.event(
+    node.record_event(
         EventKind::SingleNode,
         "the operator lets this node form a cluster alone",
     );
@@ -506,11 +509,11 @@ fn promise_release(node: &DaemonContext, candidate: NodeId) -> anyhow::Result<Ac
              then: systemctl restart pgaa-agent"
         ),
     };
-    node.event(EventKind::VoteReleased, text.clone());
+    node.record_event(EventKind::VoteReleased, text.clone());
     Ok(ActOutcome::done(text))
 }
 
-async fn rejoin(node: &DaemonContext, named: &str) -> anyhow::Result<ActOutcome> {
+async fn begin_rejoin(node: &DaemonContext, named: &str) -> anyhow::Result<ActOutcome> {
     let name = node.settings.node.name.as_str();
     if named == name
         && node.cluster.lifecycle().quarantined.is_none()
@@ -522,7 +525,7 @@ async fn rejoin(node: &DaemonContext, named: &str) -> anyhow::Result<ActOutcome>
         )));
     }
     let in_cluster = node.cluster.roster().is_some();
-    if let Some(refusal) = keeps(&node.cluster.lifecycle(), in_cluster, name, named) {
+    if let Some(refusal) = reason_to_keep_data(&node.cluster.lifecycle(), in_cluster, name, named) {
         bail!(refusal);
     }
     join::start_over(&node.for_join);
@@ -534,7 +537,12 @@ async fn rejoin(node: &DaemonContext, named: &str) -> anyhow::Result<ActOutcome>
 
 /// Why a node keeps what it holds: only one that is set apart gives it up, when it is named; any
 /// other has a way that loses nothing.
-fn keeps(lifecycle: &Lifecycle, in_cluster: bool, name: &str, named: &str) -> Option<String> {
+fn reason_to_keep_data(
+    lifecycle: &Lifecycle,
+    in_cluster: bool,
+    name: &str,
+    named: &str,
+) -> Option<String> {
     if named != name {
         return Some(format!(
             "this node is {name}, not {named}; to confirm that its data is replaced: pgaa-agent node \
@@ -566,7 +574,7 @@ mod tests {
             ..Lifecycle::default()
         };
         let refusal = |lifecycle: &Lifecycle, in_cluster, named| {
-            keeps(lifecycle, in_cluster, "c", named).unwrap_or_default()
+            reason_to_keep_data(lifecycle, in_cluster, "c", named).unwrap_or_default()
         };
         assert_eq!(refusal(&apart, true, "c"), "");
         let another = refusal(&apart, true, "a");
@@ -606,7 +614,7 @@ mod tests {
     #[test]
     fn a_clone_gives_up_nothing_in_the_name_of_its_original() {
         let node = "c".to_owned();
-        assert!(speaks(&Act::Rejoin { node }));
-        assert!(!speaks(&Act::TokenList));
+        assert!(uses_member_identity(&Act::Rejoin { node }));
+        assert!(!uses_member_identity(&Act::TokenList));
     }
 }

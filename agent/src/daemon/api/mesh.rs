@@ -33,11 +33,11 @@ impl MeshService {
         self.with_roster(Roster::clone)
     }
 
-    fn with_roster<T>(&self, look: impl FnOnce(&Roster) -> T) -> Result<T, Refusal> {
+    fn with_roster<T>(&self, read: impl FnOnce(&Roster) -> T) -> Result<T, Refusal> {
         let text = "this node is in no cluster yet";
         self.0
             .cluster
-            .with_roster(look)
+            .with_roster(read)
             .ok_or_else(|| Refusal::new("not_a_member", text))
     }
 }
@@ -129,10 +129,10 @@ impl MeshHost for MeshService {
     async fn membership(
         &self,
         _from: NodeId,
-        ask: MembershipRequest,
+        request: MembershipRequest,
         keys: Option<SentKeys>,
     ) -> Result<MembershipAnswer, Refusal> {
-        membership::answer_request(&self.0.for_cluster, &ask, keys)
+        membership::answer_request(&self.0.for_cluster, &request, keys)
     }
 
     async fn fetch_keys(&self, from: NodeId, csr_der: &[u8]) -> Result<KeysAnswer, Refusal> {
@@ -171,32 +171,36 @@ impl MeshHost for MeshService {
             .with_authority(|a| (a.key_pkcs8(), a.ca_der().to_vec()));
         let (key_pkcs8, ca_der) = parts
             .ok_or_else(|| Refusal::new("no_authority", "this member does not hold the CA"))?;
-        self.0.event(
+        self.0.record_event(
             EventKind::AuthorityGiven,
             format!("the CA's key was given to {}", roster.name_of(from)),
         );
         Ok(AuthorityAnswer { key_pkcs8, ca_der })
     }
 
-    async fn lease(&self, from: NodeId, ask: JoinLeaseRequest) -> Result<LeaseAnswer, Refusal> {
-        crate::daemon::join::lease::answer_request(&self.0.for_join, from, ask).await
+    async fn lease(&self, from: NodeId, request: JoinLeaseRequest) -> Result<LeaseAnswer, Refusal> {
+        crate::daemon::join::lease::answer_request(&self.0.for_join, from, request).await
     }
 
-    async fn join_step(&self, from: NodeId, ask: StepRequest) -> Result<StepAnswer, Refusal> {
-        crate::daemon::join::lease::perform_step(&self.0.for_join, from, ask).await
+    async fn join_step(&self, from: NodeId, request: StepRequest) -> Result<StepAnswer, Refusal> {
+        crate::daemon::join::lease::perform_step(&self.0.for_join, from, request).await
     }
 
     async fn compare(
         &self,
         table: &str,
-        ask: TableCompareRequest,
+        request: TableCompareRequest,
     ) -> Result<CompareAnswer, Refusal> {
-        let answer = verify::answer_request(&self.0.for_rows, table, ask).await;
+        let answer = verify::answer_request(&self.0.for_rows, table, request).await;
         answer.map_err(|error| Refusal::new("compare", &format!("{error:#}")))
     }
 
-    async fn check_rows(&self, table: &str, ask: RowCheckRequest) -> Result<CheckAnswer, Refusal> {
-        let answer = check::answer_request(&self.0.for_rows, table, ask).await;
+    async fn check_rows(
+        &self,
+        table: &str,
+        request: RowCheckRequest,
+    ) -> Result<CheckAnswer, Refusal> {
+        let answer = check::answer_request(&self.0.for_rows, table, request).await;
         answer.map_err(|error| Refusal::new("check", &format!("{error:#}")))
     }
 
@@ -210,18 +214,18 @@ impl MeshHost for MeshService {
     async fn schema_lease(
         &self,
         from: NodeId,
-        ask: lease::SchemaRequest,
+        request: lease::SchemaRequest,
     ) -> Result<lease::SchemaResponse, Refusal> {
-        schema_votes::answer_request(&self.0.for_schema, from, &ask).await
+        schema_votes::answer_request(&self.0.for_schema, from, &request).await
     }
 
     async fn home_lease(
         &self,
         from: NodeId,
-        ask: home_lease::HomeRequest,
+        request: home_lease::HomeRequest,
         mode: WriteMode,
     ) -> Result<home_lease::HomeResponse, Refusal> {
-        failover::lease::answer_request(&self.0.for_failover, from, ask, mode).await
+        failover::lease::answer_request(&self.0.for_failover, from, request, mode).await
     }
 
     async fn move_home(&self, to: NodeId) -> Result<(), Refusal> {
@@ -229,8 +233,8 @@ impl MeshHost for MeshService {
         moved.map_err(|error| Refusal::new("not_moved", &format!("{error:#}")))
     }
 
-    async fn configure(&self, ask: ConfigRequest) -> Result<AppliedConfig, Refusal> {
-        crate::daemon::config::answer(&self.0.for_config, ask).await
+    async fn configure(&self, request: ConfigRequest) -> Result<AppliedConfig, Refusal> {
+        crate::daemon::config::answer_request(&self.0.for_config, request).await
     }
 
     async fn is_silent(&self, member: NodeId) -> bool {

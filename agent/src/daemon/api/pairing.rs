@@ -65,7 +65,7 @@ impl PairingHost for PairingService {
             .cluster
             .roster()
             .ok_or_else(|| Refusal::new("not_a_member", "this node is in no cluster yet"))?;
-        acceptable(&roster, from, &hello)?;
+        check_acceptable(&roster, from, &hello)?;
         let now = node.clocks.wall();
         let issued = node.for_cluster.trust.with_authority(|authority| {
             let names = crate::trust::names::default_names(
@@ -91,7 +91,7 @@ impl PairingHost for PairingService {
             .map_err(|error| Refusal::new("no_keyring", &format!("{error:#}")))?;
         node.for_cluster.trust.count_token(token, from);
         node.for_cluster.formation.founding().note_settled(from);
-        node.event(
+        node.record_event(
             EventKind::EnrolledMember,
             format!(
                 "{} ({from}) was enrolled with token {}",
@@ -109,7 +109,7 @@ impl PairingHost for PairingService {
 }
 
 /// May this node become a member? Clones and removed ones may not.
-fn acceptable(roster: &Roster, from: NodeId, hello: &Hello) -> Result<(), Refusal> {
+fn check_acceptable(roster: &Roster, from: NodeId, hello: &Hello) -> Result<(), Refusal> {
     if roster.tombstones.contains_key(&from) {
         let text = format!(
             "{from} was removed or has left: it can only join as a new node; run `pgaa-agent image \

@@ -287,7 +287,7 @@ impl BackupKeeper {
             waiting_bytes >> 20,
             bytes_max >> 20
         );
-        self.node.event(EventKind::WalDiscarded, text);
+        self.node.record_event(EventKind::WalDiscarded, text);
     }
 
     /// Has the server archive for this stanza, or let its WAL go.
@@ -312,11 +312,11 @@ impl BackupKeeper {
         };
         if began {
             let text = "every segment of the WAL is archived from here on";
-            self.node.event(EventKind::Archiving, text);
+            self.node.record_event(EventKind::Archiving, text);
         }
         if ended {
             let text = "the WAL of this node is not archived any more";
-            self.node.event(EventKind::Archiving, text);
+            self.node.record_event(EventKind::Archiving, text);
         }
         self.store_memory(held)
     }

@@ -97,7 +97,7 @@ pub async fn move_to(node: &Arc<BackupContext>, wanted: &str) -> anyhow::Result<
     node.backups.requests().owner_request = Some(OwnerRequest { target, epoch });
     node.backups.wake();
     let text = format!("the backups were moved to {name} by command");
-    node.event(EventKind::BackupMove, text);
+    node.record_event(EventKind::BackupMove, text);
     let moved = async {
         while !owns_backups(node, target) {
             sleep(Duration::from_millis(100)).await;

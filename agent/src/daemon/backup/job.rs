@@ -339,7 +339,7 @@ impl BackupKeeper {
             ),
             BackupJob::ProbeTool | BackupJob::List => return,
         };
-        self.node.event(kind, text);
+        self.node.record_event(kind, text);
     }
 
     fn note_success(&mut self, job: &BackupJob, brought: JobResult, now: Now) {
@@ -374,7 +374,7 @@ impl BackupKeeper {
                 self.pace.window_due = Some(now.mono.plus(WINDOW_DELAY));
                 self.pace.requested = self.pace.requested.filter(|asked| asked > kind);
                 let text = format!("a {} backup was taken", kind.label());
-                self.node.event(EventKind::BackupTaken, text);
+                self.node.record_event(EventKind::BackupTaken, text);
             }
             BackupJob::ProbeTool | BackupJob::List => {}
         }
@@ -395,7 +395,7 @@ impl BackupKeeper {
         if self.store_memory(held) {
             let text =
                 "the repository accepts WAL again: archiving starts over, with a full backup";
-            self.node.event(EventKind::RepositoryBack, text);
+            self.node.record_event(EventKind::RepositoryBack, text);
         }
     }
 

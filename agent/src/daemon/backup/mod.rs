@@ -328,7 +328,7 @@ impl BackupKeeper {
                 "another node has taken a full backup: this node stops archiving".to_owned()
             }
         };
-        self.node.event(EventKind::BackupOwner, text);
+        self.node.record_event(EventKind::BackupOwner, text);
         // A backup that another node takes as well helps nobody.
         let ends = matches!(verdict, ClaimVerdict::Yield { .. } | ClaimVerdict::Resign);
         let taking = |doing: &RunningJob| matches!(doing.job, BackupJob::Backup(_));

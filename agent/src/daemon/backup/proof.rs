@@ -100,7 +100,7 @@ async fn verify_backups(node: &Arc<AgentState>) {
                     proof.backup,
                     proof.rows()
                 );
-                node.event(EventKind::BackupVerified, text);
+                node.record_event(EventKind::BackupVerified, text);
             }
             Some(flaw) => report_failure(node, &flaw),
         },
@@ -111,5 +111,5 @@ async fn verify_backups(node: &Arc<AgentState>) {
 
 fn report_failure(node: &AgentState, why: &str) {
     let text = format!("the backups could not be verified: {why}; pgaa-agent backup verify");
-    node.event(EventKind::BackupUnproven, text);
+    node.record_event(EventKind::BackupUnproven, text);
 }

@@ -42,7 +42,7 @@ fn follow_address(node: &AgentState) {
             .cluster
             .with_roster(|it| Some(it.record(node.id())?.endpoints.grpc.ip()));
         if published.flatten().is_some_and(|it| it != own) {
-            node.event(
+            node.record_event(
                 EventKind::AddressChanged,
                 format!("this node is at {own} now"),
             );

@@ -75,7 +75,7 @@ async fn fetch_authority(node: &ClusterContext) {
                     share_tokens(node, member, address).await;
                     node.trust.set_authority(authority);
                     let text = "this node can enrol others now: it holds the CA's key";
-                    node.event(EventKind::Authority, text);
+                    node.record_event(EventKind::Authority, text);
                     return;
                 }
                 Err(error) => warn!("{} sent a CA that can't be used: {error}", member.short()),
@@ -138,7 +138,7 @@ async fn renew_certificate(node: &ClusterContext) -> anyhow::Result<()> {
 }
 
 fn report_renewal(node: &AgentState) -> anyhow::Result<()> {
-    node.event(
+    node.record_event(
         EventKind::CertificateRenewed,
         "the node's certificate was renewed",
     );

@@ -131,7 +131,7 @@ pub fn quarantine_clone(node: &ClusterContext, refusal: &Refusal) {
     if let Err(error) = kept {
         warn!("the record that this machine is a copy could not be stored: {error}");
     }
-    node.event(EventKind::Copied, reason);
+    node.record_event(EventKind::Copied, reason);
 }
 
 /// Judges a claim of `from`: is it the run that answers where `from` was last known to be?
@@ -186,7 +186,7 @@ fn refuse_clone(node: &AgentState, name: &str, known: SocketAddr, at: SocketAddr
     let text = format!(
         "{name} answers at {known}, and the machine at {at} has its identity: it is a copy"
     );
-    node.event(EventKind::CopyRefused, text.clone());
+    node.record_event(EventKind::CopyRefused, text.clone());
     Refusal::new(TWIN, &text)
 }
 

@@ -92,7 +92,7 @@ fn note_problem(node: &ClusterContext, error: Option<&anyhow::Error>) {
         changed
     });
     if let Some(text) = problem.filter(|_| changed) {
-        node.event(EventKind::FoundingFailed, text);
+        node.record_event(EventKind::FoundingFailed, text);
     }
 }
 
@@ -289,7 +289,7 @@ fn found_cluster(node: &ClusterContext, decree: Decree) -> anyhow::Result<()> {
     // The stage first: a roster without a stage would look like a member that is ready.
     node.cluster.enter_stage(stage)?;
     node.cluster.adopt_roster(roster, now)?;
-    node.event(EventKind::Founded, text);
+    node.record_event(EventKind::Founded, text);
     node.formation.notify_enrolled();
     Ok(())
 }
@@ -319,7 +319,7 @@ async fn enrol_with_member(
             Ok(enrolled) => {
                 let text = format!("enrolled in cluster {cluster} by {}", member.short());
                 install_enrolment(node, enrolled, cluster)?;
-                node.event(EventKind::Enrolled, text);
+                node.record_event(EventKind::Enrolled, text);
                 return Ok(());
             }
             Err(error) => {

@@ -44,7 +44,7 @@ pub async fn write_heartbeats(node: Arc<AgentState>) {
             true => (BEAT_FORMING, Flush::Now),
             false => (BEAT, Flush::Later),
         };
-        let result = node.beat(flush).await;
+        let result = node.write_heartbeat(flush).await;
         let error = result
             .err()
             .map(|error| format!("{error:#}"))

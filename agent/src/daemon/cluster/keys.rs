@@ -232,7 +232,7 @@ pub fn answer_request(
         .ok_or_else(later)?
         .map_err(|error| Refusal::new("bad_request", &error.to_string()))?;
     let keyring = node.trust.keys().map_err(|_| later())?;
-    node.event(
+    node.record_event(
         EventKind::KeysGiven,
         format!("{} got the cluster's new keys", roster.name_of(from)),
     );

@@ -37,7 +37,7 @@ pub async fn run(node: Arc<ClusterContext>) {
     while let Err(error) = attempt_restore(&node).await {
         let text = format!("the backup can't be restored, so no mesh forms: {error:#}");
         if text != reported {
-            node.event(EventKind::RestoreFailed, &text);
+            node.record_event(EventKind::RestoreFailed, &text);
         }
         node.formation
             .set_restore(Some(RestoreProgress::Failed(text.clone())));
@@ -68,7 +68,7 @@ async fn attempt_restore(node: &ClusterContext) -> anyhow::Result<()> {
     let summary = restore
         .finish(&node.config.loaded(), &mut on_progress)
         .await?;
-    node.event(
+    node.record_event(
         EventKind::MeshRestored,
         format!("this node founds the mesh with {summary}"),
     );

@@ -1,8 +1,8 @@
 //! Puts a configuration into force: parameters and access rules in place, everything else by a restart of the agent.
 
-use super::ask;
+use super::call_member;
 use crate::config::{self, Loaded, MachineFacts, mesh};
-use crate::daemon::local::server_conf::{blocking, write_file};
+use crate::daemon::local::server_conf::{run_blocking, write_file};
 use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::config::RefusedConfig;
 use crate::daemon::state::context::ConfigContext;
@@ -38,12 +38,12 @@ pub(super) struct Follower {
 
 impl Follower {
     pub(super) async fn run_once(&mut self, node: &Arc<ConfigContext>) {
-        if let Some(wanted) = self.due(node) {
+        if let Some(wanted) = self.due_version(node) {
             self.tried_at = Some(node.clocks.mono());
             let _busy = node.config.busy.lock().await;
             match node.config.loaded().with_mesh(&wanted) {
                 Ok(next) => drop(put_in_force(node, next, true).await),
-                Err(error) => refuse(node, wanted.version, error.to_string(), false),
+                Err(error) => refuse_version(node, wanted.version, error.to_string(), false),
             }
         }
         if let Err(error) = self.store_in_database(node).await {
@@ -52,7 +52,7 @@ impl Follower {
     }
 
     /// The version to apply now. Before this node is a member, a restore may have stored one.
-    fn due(&self, node: &AgentState) -> Option<MeshConfig> {
+    fn due_version(&self, node: &AgentState) -> Option<MeshConfig> {
         let loaded = node.config.loaded();
         let refused = node.config.refused.lock().clone();
         let is_written = node.config.applied.lock().is_some()
@@ -91,7 +91,7 @@ impl Follower {
 }
 
 /// Reads the files again, and returns whether the agent restarts for them. Wrong files change nothing.
-pub(super) async fn reload(node: &Arc<ConfigContext>) -> anyhow::Result<bool> {
+pub(super) async fn reload_files(node: &Arc<ConfigContext>) -> anyhow::Result<bool> {
     let _busy = node.config.busy.lock().await;
     let sources = &node.config.sources;
     let read = config::load(sources, &MachineFacts::of_machine(sources))?;
@@ -99,7 +99,7 @@ pub(super) async fn reload(node: &Arc<ConfigContext>) -> anyhow::Result<bool> {
         .cluster
         .with_roster(|roster| read.with_mesh(&roster.config).ok());
     let restarts = put_in_force(node, newest.flatten().unwrap_or(read), false).await?;
-    node.event(
+    node.record_event(
         EventKind::ConfigReloaded,
         "the configuration files were read again",
     );
@@ -118,7 +118,7 @@ async fn put_in_force(
     );
     let done = async {
         if !restarts {
-            return write(node, next).await;
+            return write_version(node, next).await;
         }
         if takes_turns {
             await_turn(node, version).await;
@@ -130,12 +130,12 @@ async fn put_in_force(
     let done: anyhow::Result<()> = done.await;
     match &done {
         Ok(()) => *node.config.refused.lock() = None,
-        Err(error) => refuse(node, version, format!("{error:#}"), true),
+        Err(error) => refuse_version(node, version, format!("{error:#}"), true),
     }
     done.map(|()| restarts)
 }
 
-fn refuse(node: &AgentState, version: u64, text: String, is_transient: bool) {
+fn refuse_version(node: &AgentState, version: u64, text: String, is_transient: bool) {
     let refused = RefusedConfig {
         version,
         text,
@@ -143,7 +143,7 @@ fn refuse(node: &AgentState, version: u64, text: String, is_transient: bool) {
     };
     if node.config.refused.lock().replace(refused.clone()).as_ref() != Some(&refused) {
         let text = format!("this node keeps its earlier settings: {}", refused.text);
-        node.event(EventKind::ConfigRefused, text);
+        node.record_event(EventKind::ConfigRefused, text);
     }
     node.cluster.changed.notify_one();
 }
@@ -165,7 +165,7 @@ async fn await_turn(node: &Arc<ConfigContext>, version: u64) {
         };
         let restarted = async {
             while !is_down()
-                && !ask(node, member, &ConfigRequest::State)
+                && !call_member(node, member, &ConfigRequest::State)
                     .await
                     .is_ok_and(|it| it.version >= version)
             {
@@ -176,7 +176,7 @@ async fn await_turn(node: &Arc<ConfigContext>, version: u64) {
     }
 }
 
-async fn write(node: &AgentState, next: Loaded) -> anyhow::Result<()> {
+async fn write_version(node: &AgentState, next: Loaded) -> anyhow::Result<()> {
     let (state_dir, next) = (&node.settings.paths.state_dir, Arc::new(next));
     let before = mesh::read(state_dir).unwrap_or_default();
     if before != next.mesh {
@@ -186,17 +186,17 @@ async fn write(node: &AgentState, next: Loaded) -> anyhow::Result<()> {
             "version {} of the mesh's settings applies: {lines}",
             next.mesh.version
         );
-        node.event(EventKind::ConfigChanged, text);
+        node.record_event(EventKind::ConfigChanged, text);
     }
     let has_server = !node.settings.policy.is_witness && is_provisioned(&next.settings);
     if has_server {
         // Before anybody can write the new parameters.
         let vetted = Arc::clone(&next);
-        blocking(node, move |_| held::vet(&vetted.settings)).await?;
+        run_blocking(node, move |_| held::vet(&vetted.settings)).await?;
     }
     node.config.set_loaded(Arc::clone(&next));
     if has_server && write_file(node).await? | refresh_access(&next.settings)?.any() {
-        blocking(node, |settings| Server::new(&settings.postgres)?.reload()).await?;
+        run_blocking(node, |settings| Server::new(&settings.postgres)?.reload()).await?;
     }
     *node.config.applied.lock() = Some(next.mesh.version);
     node.config.raise_revision();

@@ -1,6 +1,6 @@
 //! `config set`, `unset` and `edit`: every member that answers checks the new version, and then a majority decides.
 
-use super::ask_all;
+use super::request_all;
 use crate::config::Settings;
 use crate::config::mesh::{Edit, apply_edits, difference};
 use crate::control::ActOutcome;
@@ -24,7 +24,7 @@ const TRIES_MAX: u32 = 10;
 const OUTDATED: [&str; 2] = ["0.1.", "0.2."];
 
 /// The outcome has the difference as its text, and the new version as its JSON.
-pub(super) async fn change(
+pub(super) async fn apply_change(
     node: &Arc<ConfigContext>,
     edits: &[Edit],
     dry_run: bool,
@@ -78,7 +78,7 @@ pub(super) async fn change(
 
 /// Does a majority confirm that this node has missed no change?
 async fn is_newest(node: &Arc<ConfigContext>, roster: &Roster) -> bool {
-    let answers = ask_all(node, &ConfigRequest::State).await;
+    let answers = request_all(node, &ConfigRequest::State).await;
     let versions: Vec<u64> = answers
         .iter()
         .filter_map(|(it, _)| Some(it.applied.as_ref().ok()?.version))
@@ -92,7 +92,7 @@ async fn check_everywhere(
     roster: &Roster,
     next: &MeshConfig,
 ) -> anyhow::Result<()> {
-    let answers = ask_all(node, &ConfigRequest::Check(next.clone())).await;
+    let answers = request_all(node, &ConfigRequest::Check(next.clone())).await;
     let mut refusals: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for (member, _) in answers.iter().filter(|(_, is_refused)| *is_refused) {
         let why = member.applied.as_ref().err().map_or("", String::as_str);

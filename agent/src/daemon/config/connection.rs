@@ -7,7 +7,7 @@ use serde_json::json;
 use std::fmt::Write;
 
 /// The text can be saved as the root certificate's file: readers of PEM skip what precedes it.
-pub(super) fn describe(node: &ClusterContext) -> anyhow::Result<ActOutcome> {
+pub(super) fn describe_connection(node: &ClusterContext) -> anyhow::Result<ActOutcome> {
     let unready = "this node is not ready: pgaa-agent wait --for=ready";
     let root = node
         .trust
@@ -29,21 +29,21 @@ pub(super) fn describe(node: &ClusterContext) -> anyhow::Result<ActOutcome> {
         .postgres
         .owner
         .as_deref()
-        .map_or_else(String::new, |it| encoded(it) + "@");
+        .map_or_else(String::new, |it| percent_encode(it) + "@");
     let file = format!("{}-root.crt", roster.decree.cluster_name);
     let uri = format!(
         "postgresql://{owner}{}/{}?sslmode=verify-full&sslrootcert={file}&target_session_attrs=read-write\
          &connect_timeout=2&tcp_user_timeout=2000",
         hosts.join(","),
-        encoded(&settings.policy.database)
+        percent_encode(&settings.policy.database)
     );
     let user = settings
         .postgres
         .owner
         .as_deref()
-        .map(|it| format!("&user={}", encoded(it)));
+        .map(|it| format!("&user={}", percent_encode(it)));
     let (database, tls) = (
-        encoded(&settings.policy.database),
+        percent_encode(&settings.policy.database),
         format!("sslmode=verify-full&sslrootcert={file}"),
     );
     let jdbc = format!(
@@ -62,7 +62,7 @@ pub(super) fn describe(node: &ClusterContext) -> anyhow::Result<ActOutcome> {
 }
 
 /// Percent-encodes a part of a URI.
-fn encoded(text: &str) -> String {
+fn percent_encode(text: &str) -> String {
     text.bytes().fold(String::new(), |mut encoded, byte| {
         let _ = match byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
             true => write!(encoded, "{}", char::from(byte)),

@@ -8,7 +8,7 @@ pub mod next_start;
 pub mod restart;
 mod trial;
 
-use super::local::server_conf::blocking;
+use super::local::server_conf::run_blocking;
 use super::state::agent::AgentState;
 use super::state::context::ConfigContext;
 use crate::config::mesh;
@@ -50,7 +50,7 @@ pub async fn run(node: Arc<ConfigContext>, hangup: Arc<Notify>) {
         tokio::select! {
             () = node.clocks.pulse(PERIOD) => {}
             () = node.config.woken.notified() => {}
-            () = hangup.notified() => if let Err(error) = apply::reload(&node).await {
+            () = hangup.notified() => if let Err(error) = apply::reload_files(&node).await {
                 warn!("the configuration stays as it was: {error:#}");
             }
         }
@@ -58,7 +58,7 @@ pub async fn run(node: Arc<ConfigContext>, hangup: Arc<Notify>) {
 }
 
 /// Does what an operator asks for.
-pub async fn perform(node: &Arc<ConfigContext>, act: ConfigAct) -> anyhow::Result<ActOutcome> {
+pub async fn perform_act(node: &Arc<ConfigContext>, act: ConfigAct) -> anyhow::Result<ActOutcome> {
     match act {
         ConfigAct::Document => {
             let document = node
@@ -66,47 +66,51 @@ pub async fn perform(node: &Arc<ConfigContext>, act: ConfigAct) -> anyhow::Resul
                 .with_roster(|roster| mesh::document(&roster.config));
             Ok(ActOutcome::done(document.context(change::NO_CLUSTER)?))
         }
-        ConfigAct::Change { edits, dry_run } => change::change(node, &edits, dry_run).await,
+        ConfigAct::Change { edits, dry_run } => change::apply_change(node, &edits, dry_run).await,
         ConfigAct::States => {
-            let answers = ask_all(node, &ConfigRequest::State).await.into_iter();
+            let answers = request_all(node, &ConfigRequest::State).await.into_iter();
             let states: Vec<MemberConfig> = answers.map(|(state, _)| state).collect();
             Ok(ActOutcome::done("").with_json(serde_json::to_value(states)?))
         }
         ConfigAct::Reload => {
-            let restarts = apply::reload(node).await?;
+            let restarts = apply::reload_files(node).await?;
             Ok(ActOutcome::done("the configuration is in force").with_json(restarts.into()))
         }
-        ConfigAct::Restart(member) => match ask(node, member, &ConfigRequest::Restart).await {
-            Ok(_) => Ok(ActOutcome::done("")),
-            Err(refusal) => Ok(ActOutcome::refused(refusal.message)),
-        },
+        ConfigAct::Restart(member) => {
+            match call_member(node, member, &ConfigRequest::Restart).await {
+                Ok(_) => Ok(ActOutcome::done("")),
+                Err(refusal) => Ok(ActOutcome::refused(refusal.message)),
+            }
+        }
         ConfigAct::ForceRestart => restart::on_request(node, true).await.map(ActOutcome::done),
-        ConfigAct::AllowWithoutModule => module::waive(node).await.map(ActOutcome::done),
-        ConfigAct::Connection => connection::describe(&node.for_cluster),
+        ConfigAct::AllowWithoutModule => module::allow_without_module(node)
+            .await
+            .map(ActOutcome::done),
+        ConfigAct::Connection => connection::describe_connection(&node.for_cluster),
     }
 }
 
 /// Answers a member, or this node itself.
-pub async fn answer(
+pub async fn answer_request(
     node: &Arc<ConfigContext>,
-    ask: ConfigRequest,
+    request: ConfigRequest,
 ) -> Result<AppliedConfig, Refusal> {
     let refused = |error: anyhow::Error| Refusal::new(REFUSED, &format!("{error:#}"));
-    match ask {
-        ConfigRequest::State => return Ok(state(node).await),
+    match request {
+        ConfigRequest::State => return Ok(read_applied_state(node).await),
         ConfigRequest::Check(config) => trial::try_version(node, &config).await?,
         ConfigRequest::Restart => drop(restart::on_request(node, false).await.map_err(refused)?),
     }
     Ok(AppliedConfig::default())
 }
 
-async fn ask(
+async fn call_member(
     node: &Arc<ConfigContext>,
     member: NodeId,
     question: &ConfigRequest,
 ) -> Result<AppliedConfig, Refusal> {
     if member == node.id() {
-        return answer(node, question.clone()).await;
+        return answer_request(node, question.clone()).await;
     }
     let silent = |why: &str| Refusal::new("silent", why);
     let is_down = node.cluster.reach(node.clocks.mono()).get(&member) == Some(&Reach::Down);
@@ -125,7 +129,10 @@ async fn ask(
 }
 
 /// The answers of all members and witnesses by name, each with whether it is a refusal.
-async fn ask_all(node: &Arc<ConfigContext>, question: &ConfigRequest) -> Vec<(MemberConfig, bool)> {
+async fn request_all(
+    node: &Arc<ConfigContext>,
+    question: &ConfigRequest,
+) -> Vec<(MemberConfig, bool)> {
     let everyone = node.cluster.with_roster(|it| {
         it.everyone()
             .into_iter()
@@ -137,7 +144,7 @@ async fn ask_all(node: &Arc<ConfigContext>, question: &ConfigRequest) -> Vec<(Me
     everyone.sort();
     let reach = node.cluster.reach(node.clocks.mono());
     let one = async |(name, member): (String, NodeId)| {
-        let answer = ask(node, member, question).await;
+        let answer = call_member(node, member, question).await;
         let is_refused = answer.as_ref().is_err_and(|it| it.code == REFUSED);
         let is_up = reach.get(&member) != Some(&Reach::Down);
         (
@@ -158,7 +165,7 @@ async fn ask_all(node: &Arc<ConfigContext>, question: &ConfigRequest) -> Vec<(Me
 }
 
 /// Read from the server and its files now, not from the last observation.
-async fn state(node: &AgentState) -> AppliedConfig {
+async fn read_applied_state(node: &AgentState) -> AppliedConfig {
     let version = node.config.applied.lock().unwrap_or(0);
     let refused = node.config.refused.lock().clone();
     let mut state = AppliedConfig {
@@ -169,7 +176,7 @@ async fn state(node: &AgentState) -> AppliedConfig {
     if node.settings.policy.is_witness {
         return state;
     }
-    let read = blocking(node, |settings| {
+    let read = run_blocking(node, |settings| {
         anyhow::Ok((needed_now(settings)?, held::failed_start(settings)?))
     });
     let (needed, failed) = match read.await {
@@ -199,7 +206,7 @@ async fn state(node: &AgentState) -> AppliedConfig {
 }
 
 /// Settings that have no effect on this node.
-pub fn findings(node: &AgentState) -> Vec<Finding> {
+pub fn config_findings(node: &AgentState) -> Vec<Finding> {
     let refused = node.config.refused.lock().clone().map(|refused| Finding {
         severity: Health::Degraded,
         code: FindingCode::ConfigRefused.into(),

@@ -1,6 +1,6 @@
 //! Once a member has had the server module, it admits applications only with it.
 
-use crate::daemon::local::server_conf::{blocking, write_file};
+use crate::daemon::local::server_conf::{run_blocking, write_file};
 use crate::daemon::state::agent::AgentState;
 use crate::durable;
 use crate::events::EventKind;
@@ -24,7 +24,7 @@ fn is_in_use(node: &AgentState) -> bool {
             .module_waived
             .lock()
             .as_ref()
-            .is_none_or(|it| *it != postmaster(node))
+            .is_none_or(|it| *it != postmaster_identity(node))
 }
 
 /// Begins to require the module when a member runs with it, and ends that when the node has left.
@@ -54,16 +54,16 @@ pub(super) async fn keep_required(node: &AgentState) -> anyhow::Result<()> {
 }
 
 /// `node allow-without-module`. It needs no session, because a broken module may refuse them all.
-pub(super) async fn waive(node: &AgentState) -> anyhow::Result<&'static str> {
-    *node.config.module_waived.lock() = Some(postmaster(node));
+pub(super) async fn allow_without_module(node: &AgentState) -> anyhow::Result<&'static str> {
+    *node.config.module_waived.lock() = Some(postmaster_identity(node));
     set_required(node, false).await?;
     let text = "this node admits applications without the server module, until PostgreSQL next starts with it. Meanwhile \
                 concurrent writes can be lost";
-    node.event(EventKind::ModuleWaived, text);
+    node.record_event(EventKind::ModuleWaived, text);
     Ok(text)
 }
 
-fn postmaster(node: &AgentState) -> String {
+fn postmaster_identity(node: &AgentState) -> String {
     Postmaster::of(&node.settings.postgres)
         .map(|it| it.identity)
         .unwrap_or_default()
@@ -78,5 +78,5 @@ async fn set_required(node: &AgentState, is_required: bool) -> anyhow::Result<()
     write_file(node).await?;
     node.config.raise_revision();
     node.cluster.changed.notify_one();
-    blocking(node, |settings| Server::new(&settings.postgres)?.reload()).await
+    run_blocking(node, |settings| Server::new(&settings.postgres)?.reload()).await
 }

@@ -3,7 +3,7 @@
 use crate::config::keys::PARAMETERS;
 use crate::config::mesh::public_value;
 use crate::config::{Loaded, SettingOrigin, Settings};
-use crate::daemon::local::server_conf::{blocking, write_file};
+use crate::daemon::local::server_conf::{run_blocking, write_file};
 use crate::daemon::state::agent::AgentState;
 use crate::postgres::instance::conf::Files;
 use crate::postgres::instance::lockout::lockout;
@@ -23,7 +23,7 @@ use std::path::{Path, PathBuf};
 /// A file's inode, size and time of change; `None` if it is missing.
 type Stamp = (PathBuf, Option<(u64, u64, i64, i64)>);
 
-fn stamp(path: &Path) -> Stamp {
+fn file_stamp(path: &Path) -> Stamp {
     let found = fs::metadata(path).ok();
     (
         path.to_owned(),
@@ -64,11 +64,11 @@ impl StartJudge {
             is_restart_due: postgres
                 .known()
                 .is_some_and(|it| !it.restart_pending.is_empty()),
-            dependents: dependents(node),
+            dependents: server_dependents(node),
         };
         // Until this agent has written its settings, every verdict would be about the last one's.
         if basis != self.basis && basis.revision > 0 && is_provisioned(&node.settings) {
-            match judge(node, basis.is_restart_due).await {
+            match find_obstacles(node, basis.is_restart_due).await {
                 Ok(obstacles) => self.obstacles = obstacles,
                 Err(error) => debug!("the next start can't be judged: {error:#}"),
             }
@@ -90,12 +90,12 @@ impl StartJudge {
     }
 
     fn watch(&mut self, settings: &Settings) {
-        if !self.watched.is_empty() && self.watched.iter().all(|it| stamp(&it.0) == *it) {
+        if !self.watched.is_empty() && self.watched.iter().all(|it| file_stamp(&it.0) == *it) {
             return;
         }
         let postgres = &settings.postgres;
         let ours = postgres.config_dir.join(OUR_FILE);
-        let directory = stamp(ours.parent().unwrap_or(&ours));
+        let directory = file_stamp(ours.parent().unwrap_or(&ours));
         let mut paths = vec![
             postgres.config_dir.join("postgresql.conf"),
             postgres.data_dir.join("postgresql.auto.conf"),
@@ -103,12 +103,12 @@ impl StartJudge {
         if let Ok(files) = Files::read(&postgres.config_dir, &postgres.data_dir) {
             paths.extend(files.paths().iter().filter(|it| **it != ours).cloned());
         }
-        self.files = paths.iter().map(|it| stamp(it)).collect();
+        self.files = paths.iter().map(|it| file_stamp(it)).collect();
         self.watched = self.files.iter().cloned().chain([directory]).collect();
     }
 }
 
-fn dependents(node: &AgentState) -> Dependents {
+fn server_dependents(node: &AgentState) -> Dependents {
     Dependents {
         has_peers: node.cluster.with_roster(|it| it.members().len() > 1) == Some(true),
         needs_module: super::module::is_needed(node),
@@ -116,11 +116,11 @@ fn dependents(node: &AgentState) -> Dependents {
 }
 
 /// What speaks against a restart. With `asks_server`, PostgreSQL's own program checks its files too.
-pub(super) async fn judge(
+pub(super) async fn find_obstacles(
     node: &AgentState,
     asks_server: bool,
 ) -> anyhow::Result<Vec<StartObstacle>> {
-    let dependents = dependents(node);
+    let dependents = server_dependents(node);
     let read = move |settings: &Settings| {
         let postgres = &settings.postgres;
         let (needed, files) = (
@@ -134,12 +134,12 @@ pub(super) async fn judge(
             is_outdated,
         ))
     };
-    let (mut obstacles, is_outdated) = blocking(node, read).await?;
+    let (mut obstacles, is_outdated) = run_blocking(node, read).await?;
     if is_outdated {
         write_file(node).await?;
     }
     if asks_server && obstacles.is_empty() {
-        obstacles.extend(blocking(node, next_start::refusal).await?);
+        obstacles.extend(run_blocking(node, next_start::refusal).await?);
     }
     Ok(obstacles)
 }

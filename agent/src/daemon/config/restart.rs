@@ -1,8 +1,8 @@
 //! Restarts the server if its next start is safe, and returns to the last working configuration if it doesn't come back.
 
-use super::next_start::judge;
+use super::next_start::find_obstacles;
 use crate::daemon::failover::drain::drain_node;
-use crate::daemon::local::server_conf::{blocking, write_file};
+use crate::daemon::local::server_conf::{run_blocking, write_file};
 use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::context::ConfigContext;
 use crate::events::EventKind;
@@ -45,20 +45,20 @@ pub async fn on_request(node: &Arc<ConfigContext>, force: bool) -> anyhow::Resul
             .ok()
             .context("PostgreSQL is being restarted already")?;
         let _busy = node.config.busy.lock().await;
-        prepare(&node, force).await?;
+        prepare_restart(&node, force).await?;
         restart_drained(&node).await
     });
     restarted.await.context("the restart was interrupted")?
 }
 
 /// Writes our file as the start would, and fails if a restart would do harm.
-async fn prepare(node: &AgentState, force: bool) -> anyhow::Result<()> {
+async fn prepare_restart(node: &AgentState, force: bool) -> anyhow::Result<()> {
     let obstacles = async {
-        blocking(node, held::forget_failed_start).await?;
-        blocking(node, held::vet).await?;
+        run_blocking(node, held::forget_failed_start).await?;
+        run_blocking(node, held::vet).await?;
         write_file(node).await?;
         node.config.raise_revision();
-        let obstacles = judge(node, true).await?.into_iter();
+        let obstacles = find_obstacles(node, true).await?.into_iter();
         let mut lines: Vec<String> = obstacles
             .map(|it| format!("{}: {}", it.text, it.remedy))
             .collect();
@@ -95,12 +95,12 @@ async fn restart_drained(node: &ConfigContext) -> anyhow::Result<String> {
         debug!("the working configuration was not recorded: {error:#}");
     }
     let _drained = drain_node(&node.for_failover, "PostgreSQL restarts").await;
-    let outcome = match cycle(node).await? {
+    let outcome = match restart_or_start(node).await? {
         true => Ok("PostgreSQL was restarted by command".to_owned()),
         false => Err(anyhow::anyhow!(fall_back(node, true).await?)),
     };
     if let Ok(text) = &outcome {
-        node.event(EventKind::PostgresRestarted, text);
+        node.record_event(EventKind::PostgresRestarted, text);
     }
     // Load balancers come back, and the caller goes on, with a report of the new server.
     let mut status = node.watch_status();
@@ -131,7 +131,7 @@ pub async fn of_new_node(node: &Arc<ConfigContext>) -> anyhow::Result<()> {
         ready.map(|it| it.identity)
     };
     let before = running();
-    match blocking(node, postgres::restart).await {
+    match run_blocking(node, postgres::restart).await {
         // The next plan would ask again while the server runs, and systemd would restart it once more, perhaps after the join.
         Ok(Restart::AskedFor) => {
             drop(busy);
@@ -151,13 +151,13 @@ pub async fn of_new_node(node: &Arc<ConfigContext>) -> anyhow::Result<()> {
 }
 
 /// Restarts the server, or starts it. False if it is down afterwards; an error if it hasn't stopped.
-async fn cycle(node: &AgentState) -> anyhow::Result<bool> {
+async fn restart_or_start(node: &AgentState) -> anyhow::Result<bool> {
     let postmaster = || Postmaster::of(&node.settings.postgres);
     let before = postmaster().map(|it| it.identity);
     held::close_attempt(&node.settings)?;
-    match blocking(node, postgres::restart).await {
+    match run_blocking(node, postgres::restart).await {
         Ok(Restart::Done) => {}
-        Ok(Restart::AskedFor) => node.event(
+        Ok(Restart::AskedFor) => node.record_event(
             EventKind::PostgresRestartAsked,
             if node.settings.paths.is_container() {
                 "the container's supervisor was asked to restart PostgreSQL"
@@ -217,14 +217,14 @@ impl Absence {
 
 /// Takes back first the parameters that only a restart changes, and then all. Returns what has happened, for people.
 async fn fall_back(node: &AgentState, edits_files: bool) -> anyhow::Result<String> {
-    let error = blocking(node, |it| {
+    let error = run_blocking(node, |it| {
         Server::new(&it.postgres).map(|server| server.last_fatal_error())
     })
     .await?;
     let (mut reverted, mut is_back) = (Vec::new(), false);
     for takes_all in [false, true] {
         let error = error.clone();
-        let more = blocking(node, move |settings| {
+        let more = run_blocking(node, move |settings| {
             let contexts = Server::new(&settings.postgres)?.contexts()?;
             let fixed = held::working(settings)?.unwrap_or_default().fixed_at_start;
             let concerns = |name: &str| {
@@ -245,7 +245,7 @@ async fn fall_back(node: &AgentState, edits_files: bool) -> anyhow::Result<Strin
         if !more.is_empty() {
             reverted.extend(more);
             write_file(node).await?;
-            is_back = cycle(node).await?;
+            is_back = restart_or_start(node).await?;
         }
         if is_back {
             break;
@@ -260,7 +260,7 @@ async fn fall_back(node: &AgentState, edits_files: bool) -> anyhow::Result<Strin
         ),
         false => format!("PostgreSQL did not start, and is down: {error}"),
     };
-    node.event(EventKind::StartFailed, &text);
+    node.record_event(EventKind::StartFailed, &text);
     Ok(text)
 }
 

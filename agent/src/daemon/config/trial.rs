@@ -3,7 +3,7 @@
 use super::REFUSED;
 use crate::backup::PgBackRest;
 use crate::config::{Loaded, Settings};
-use crate::daemon::local::server_conf::blocking;
+use crate::daemon::local::server_conf::run_blocking;
 use crate::daemon::state::agent::AgentState;
 use crate::peer::Refusal;
 use crate::postgres::instance::lockout::lockout;
@@ -17,20 +17,20 @@ use tokio::time::timeout;
 /// The member that asks waits for 30 s.
 const REPOSITORY_MAX: Duration = Duration::from_secs(22);
 
-fn refused(error: impl Into<anyhow::Error>) -> Refusal {
+fn definite_refusal(error: impl Into<anyhow::Error>) -> Refusal {
     Refusal::new(REFUSED, &format!("{:#}", error.into()))
 }
 
 /// This node can't tell, so another has to.
-fn unable(error: impl Into<anyhow::Error>) -> Refusal {
+fn inconclusive_refusal(error: impl Into<anyhow::Error>) -> Refusal {
     Refusal::new("unable", &format!("{:#}", error.into()))
 }
 
 /// Could this node apply the version?
 pub(super) async fn try_version(node: &AgentState, mesh: &MeshConfig) -> Result<(), Refusal> {
     let current = node.config.loaded();
-    let next = current.with_mesh(mesh).map_err(refused)?;
-    check_machine(&current.settings, &next).map_err(refused)?;
+    let next = current.with_mesh(mesh).map_err(definite_refusal)?;
+    check_machine(&current.settings, &next).map_err(definite_refusal)?;
     if node.settings.policy.is_witness {
         return Ok(());
     }
@@ -38,7 +38,7 @@ pub(super) async fn try_version(node: &AgentState, mesh: &MeshConfig) -> Result<
         try_start(node, next.settings.clone()).await?;
         try_login(node, &current.settings, &next.settings)
             .await
-            .map_err(refused)?;
+            .map_err(definite_refusal)?;
     }
     try_backups(&current.settings, &next).await
 }
@@ -74,14 +74,14 @@ fn check_machine(current: &Settings, loaded: &Loaded) -> anyhow::Result<()> {
 }
 
 async fn try_start(node: &AgentState, next: Settings) -> Result<(), Refusal> {
-    let objection = blocking(node, move |current| {
+    let objection = run_blocking(node, move |current| {
         let (known, mut parameters) = (held::refused(current)?, next.postgres.parameters.clone());
         parameters.retain(|name, value| {
             !known.contains_key(name) || current.postgres.parameters.get(name) != Some(value)
         });
         next_start::objection(&next, &parameters)
     });
-    let objection = objection.await.map_err(unable)?;
+    let objection = objection.await.map_err(inconclusive_refusal)?;
     objection.map_or(Ok(()), |why| Err(Refusal::new(REFUSED, &why)))
 }
 
@@ -107,18 +107,22 @@ async fn try_backups(current: &Settings, next: &Loaded) -> Result<(), Refusal> {
     if policy.exclude_nodes.contains(&node.name.to_string())
         || policy.exclude_sites.contains(&node.site)
     {
-        return Err(unable(anyhow::anyhow!("it is excluded from the backups")));
+        return Err(inconclusive_refusal(anyhow::anyhow!(
+            "it is excluded from the backups"
+        )));
     }
-    let directory = tempfile::tempdir_in(&current.paths.state_dir).map_err(unable)?;
-    let settings = next.for_trial(directory.path()).map_err(unable)?;
+    let directory = tempfile::tempdir_in(&current.paths.state_dir).map_err(inconclusive_refusal)?;
+    let settings = next
+        .for_trial(directory.path())
+        .map_err(inconclusive_refusal)?;
     let tool = PgBackRest::new(&settings)
         .context("backups are off")
-        .map_err(unable)?;
-    tool.write_config(None).map_err(refused)?;
-    tool.version().await.map_err(unable)?;
+        .map_err(inconclusive_refusal)?;
+    tool.write_config(None).map_err(definite_refusal)?;
+    tool.version().await.map_err(inconclusive_refusal)?;
     let tried = timeout(REPOSITORY_MAX, tool.try_repository()).await.ok();
     tried
         .context("the repository doesn't answer: check backup.endpoint and backup.port")
         .flatten()
-        .map_err(refused)
+        .map_err(definite_refusal)
 }

@@ -10,7 +10,7 @@ use crate::daemon::state::context::ConflictsContext;
 use crate::events::EventKind;
 use anyhow::{Context, bail};
 use log::warn;
-use pgaa_core::conflicts::undecided::Undecided;
+use pgaa_core::conflicts::undecided::UndecidedConflict;
 use pgaa_core::policy::ConflictResolution;
 use pgaa_core::rows::RowValues;
 use std::sync::Arc;
@@ -21,16 +21,16 @@ const PAUSE: Duration = Duration::from_secs(10);
 
 /// For as long as the agent runs.
 pub async fn run(node: Arc<ConflictsContext>) {
-    let (mut is_cleared, mut told) = (false, None);
+    let (mut is_cleared, mut reported) = (false, None);
     loop {
         let ready = *node.server.migrated() && node.server.summary().epoch.is_some();
         if ready {
-            let error = turn(&node, &mut is_cleared).await.err();
+            let error = run_once(&node, &mut is_cleared).await.err();
             let text = error.map(|error| format!("{error:#}"));
-            if let Some(text) = text.as_ref().filter(|_| text != told) {
+            if let Some(text) = text.as_ref().filter(|_| text != reported) {
                 warn!("conflicts can't be decided at the moment: {text}");
             }
-            told = text;
+            reported = text;
         }
         tokio::select! {
             () = node.clocks.pulse(if ready { PAUSE } else { Duration::from_secs(1) }) => {}
@@ -40,7 +40,7 @@ pub async fn run(node: Arc<ConflictsContext>) {
 }
 
 /// `is_cleared`: was all removed that another policy or release has left?
-async fn turn(node: &Arc<ConflictsContext>, is_cleared: &mut bool) -> anyhow::Result<()> {
+async fn run_once(node: &Arc<ConflictsContext>, is_cleared: &mut bool) -> anyhow::Result<()> {
     let policy = node.settings.policy.conflict_resolution;
     if !*is_cleared {
         node.postgres.conflicts.drop_retired_slot().await?;
@@ -59,31 +59,31 @@ async fn turn(node: &Arc<ConflictsContext>, is_cleared: &mut bool) -> anyhow::Re
             apply_remote(node, &one).await?;
         }
     }
-    show(node).await
+    publish_undecided(node).await
 }
 
 /// Without the older row there is nothing to decide: a person can still write it.
-async fn give_up(node: &ConflictsContext, one: &Undecided) -> anyhow::Result<()> {
+async fn give_up(node: &ConflictsContext, one: &UndecidedConflict) -> anyhow::Result<()> {
     node.postgres
         .conflicts
         .forget_undecided(Some(one.id))
         .await?;
     let text = format!(
         "a conflict was left to the later commit, because the older row was not kept (the limit is 16 MB): {}",
-        one.rows(&name(node, one))
+        one.describe_rows(&provider_name(node, one))
     );
-    node.event(EventKind::ConflictLeft, text);
+    node.record_event(EventKind::ConflictLeft, text);
     Ok(())
 }
 
-fn name(node: &AgentState, one: &Undecided) -> String {
+fn provider_name(node: &AgentState, one: &UndecidedConflict) -> String {
     let roster = node.cluster.roster();
     roster.map_or_else(|| one.provider.short(), |r| r.name_of(one.provider))
 }
 
 /// Writes the older row, unless somebody has changed the later one since: he knew that one.
-async fn apply_remote(node: &Arc<ConflictsContext>, one: &Undecided) -> anyhow::Result<()> {
-    let written = write(node, one, true).await?;
+async fn apply_remote(node: &Arc<ConflictsContext>, one: &UndecidedConflict) -> anyhow::Result<()> {
+    let written = write_older_row(node, one, true).await?;
     node.postgres
         .conflicts
         .forget_undecided(Some(one.id))
@@ -94,15 +94,15 @@ async fn apply_remote(node: &Arc<ConflictsContext>, one: &Undecided) -> anyhow::
     };
     let text = format!(
         "a conflict is decided, {what}: {}",
-        one.rows(&name(node, one))
+        one.describe_rows(&provider_name(node, one))
     );
-    node.event(EventKind::ConflictDecided, text);
+    node.record_event(EventKind::ConflictDecided, text);
     Ok(())
 }
 
-async fn write(
+async fn write_older_row(
     node: &ConflictsContext,
-    one: &Undecided,
+    one: &UndecidedConflict,
     unless_changed: bool,
 ) -> anyhow::Result<bool> {
     let row = one.row.as_ref().context("the older row was not kept")?;
@@ -118,7 +118,7 @@ async fn write(
 }
 
 /// Has status name those that a person decides, and their streams stopped.
-async fn show(node: &ConflictsContext) -> anyhow::Result<()> {
+async fn publish_undecided(node: &ConflictsContext) -> anyhow::Result<()> {
     let asks = node.settings.policy.conflict_resolution == ConflictResolution::Error;
     let waiting = match asks {
         true => node.postgres.conflicts.undecided().await?,
@@ -136,7 +136,7 @@ async fn show(node: &ConflictsContext) -> anyhow::Result<()> {
 }
 
 /// `conflict decide`: a person decides.
-pub async fn decide(
+pub async fn decide_conflict(
     node: &Arc<ConflictsContext>,
     id: i64,
     apply_remote: bool,
@@ -145,19 +145,19 @@ pub async fn decide(
     let Some(one) = waiting.iter().find(|one| one.id == id) else {
         bail!("no conflict {id} waits for a decision on this node: pgaa-agent status");
     };
-    if apply_remote && !write(node, one, false).await? {
+    if apply_remote && !write_older_row(node, one, false).await? {
         bail!("{} is being changed at the moment: try again", one.quoted);
     }
     node.postgres.conflicts.forget_undecided(Some(id)).await?;
-    show(node).await?;
+    publish_undecided(node).await?;
     let which = match apply_remote {
         true => "the older row was written again, on all nodes",
         false => "the later row stays, on all nodes",
     };
     let text = format!(
         "conflict {id} is decided, {which}: {}",
-        one.rows(&name(node, one))
+        one.describe_rows(&provider_name(node, one))
     );
-    node.event(EventKind::ConflictDecided, text.clone());
+    node.record_event(EventKind::ConflictDecided, text.clone());
     Ok(ActOutcome::done(text))
 }

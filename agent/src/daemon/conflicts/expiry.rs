@@ -9,7 +9,7 @@ use log::debug;
 use pgaa_core::join::UNSENT;
 use pgaa_core::lifecycle::Stage;
 use pgaa_core::roster::Roster;
-use pgaa_core::text::counted;
+use pgaa_core::text::count_noun;
 use serde_json::json;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -29,7 +29,7 @@ const HISTORY_PAUSE: Duration = Duration::from_secs(600);
 /// For as long as the agent runs.
 pub async fn run(node: Arc<ConflictsContext>) {
     let history = || async {
-        let expired = expire(&node).await?;
+        let expired = expire_history(&node).await?;
         debug!("expired: {expired:?}");
         node.postgres.ddl.expire_owners().await?;
         Ok(HISTORY_PAUSE)
@@ -37,7 +37,7 @@ pub async fn run(node: Arc<ConflictsContext>) {
     HISTORY.repeat_with_pauses(&node, history).await;
 }
 
-async fn expire(node: &ConflictsContext) -> anyhow::Result<Expired> {
+async fn expire_history(node: &ConflictsContext) -> anyhow::Result<Expired> {
     let (age, now) = (node.settings.history, node.clocks.wall());
     // Earlier releases kept repairs and incidents for good, so an upgrade must not remove them at once.
     let since = node.store.expiry_began(now)?;
@@ -54,7 +54,7 @@ async fn expire(node: &ConflictsContext) -> anyhow::Result<Expired> {
 }
 
 /// `conflict purge`
-pub async fn purge(
+pub async fn purge_history(
     node: &ConflictsContext,
     age: Duration,
     dry_run: bool,
@@ -99,9 +99,9 @@ pub async fn purge(
     } = rows;
     let mut text = format!(
         "{verb} {}, {} and {}",
-        counted(conflicts, "conflict", "conflicts"),
-        counted(repairs, "repair", "repairs"),
-        counted(incidents, "decided incident", "decided incidents")
+        count_noun(conflicts, "conflict", "conflicts"),
+        count_noun(repairs, "repair", "repairs"),
+        count_noun(incidents, "decided incident", "decided incidents")
     );
     for file in &files {
         if !dry_run {

@@ -8,23 +8,23 @@ mod report;
 mod settle;
 mod skip;
 
-pub use decide::{decide, run as decide_all};
-pub use report::report;
+pub use decide::{decide_conflict, run as decide_all};
+pub use report::build_report;
 pub use settle::run as settle;
-pub use skip::skip;
+pub use skip::skip_transaction;
 
 use super::local::origins;
-use super::local::providers::applied;
+use super::local::providers::applied_position;
 use super::state::context::ConflictsContext;
 use crate::config::WriteMode;
 use crate::events::EventKind;
 use crate::postgres::conflicts::inbox::{InboxContext, OriginOwner};
 use log::warn;
 use pgaa_core::clock::distrust::{Distrust, Pair};
-use pgaa_core::conflicts::Failure;
+use pgaa_core::conflicts::WorkerFailure;
 use pgaa_core::conflicts::stuck::{SILENT_MAX, StuckEdges};
 use pgaa_core::ids::{Lsn, NodeId};
-use pgaa_core::text::counted;
+use pgaa_core::text::count_noun;
 use pgaa_core::time::{Mono, Wall};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -55,19 +55,19 @@ pub async fn run(node: Arc<ConflictsContext>) {
         marked: BTreeSet::new(),
         failures: BTreeMap::new(),
     };
-    let mut told = String::new();
+    let mut reported = String::new();
     loop {
         match reader.run_once().await {
             Ok(true) => {}
             Ok(false) => {
-                told.clear();
+                reported.clear();
                 node.next_poll(PERIOD).await;
             }
             Err(error) => {
                 let text = format!("{error:#}");
-                if text != told {
+                if text != reported {
                     warn!("conflicts can't be read at the moment: {text}");
-                    told = text;
+                    reported = text;
                 }
                 sleep(AFTER_FAILURE).await;
             }
@@ -103,11 +103,13 @@ impl ConflictReader {
             self.note_failure(failure).await?;
         }
         if !self.node.conflicts.stuck().is_empty() {
-            self.node.conflicts.update_stuck(|stuck| self.settle(stuck));
+            self.node
+                .conflicts
+                .update_stuck(|stuck| self.forget_recovered(stuck));
         }
         let has_more = has_entries && self.take_inbox().await?;
         self.mark_distrusted().await?;
-        self.count(self.node.clocks.mono()).await?;
+        self.refresh_counts(self.node.clocks.mono()).await?;
         Ok(has_more)
     }
 
@@ -128,7 +130,7 @@ impl ConflictReader {
     }
 
     async fn read_owners(&mut self) -> anyhow::Result<()> {
-        let origins = origins::read(&self.node, &self.node.postgres.conflicts).await?;
+        let origins = origins::read_and_store(&self.node, &self.node.postgres.conflicts).await?;
         let roster = self.node.cluster.roster();
         let owner = |(origin, node): (u32, NodeId)| OriginOwner {
             origin,
@@ -171,18 +173,19 @@ impl ConflictReader {
             (EventKind::TransactionSkipped, taken.refused),
             (EventKind::TablesEmptied, taken.emptied),
         ] {
-            text.into_iter().for_each(|text| node.event(kind, text));
+            text.into_iter()
+                .for_each(|text| node.record_event(kind, text));
         }
         if taken.had_gap {
             let text = "conflicts were not recorded while PostgreSQL ran without this version of the server \
                         module: all tables are compared";
-            node.event(EventKind::ConflictLogGap, text.to_owned());
+            node.record_event(EventKind::ConflictLogGap, text.to_owned());
         }
         Ok(taken.is_full)
     }
 
     /// An apply worker gave up, and will try again. The module shows each error until the next replaces it.
-    async fn note_failure(&mut self, failure: Failure) -> anyhow::Result<()> {
+    async fn note_failure(&mut self, failure: WorkerFailure) -> anyhow::Result<()> {
         let key = (failure.subscription, failure.commit.is_some());
         let noted = (failure.logged, failure.commit.map(|commit| commit.lsn));
         let before = self.failures.get(&key).copied();
@@ -211,30 +214,30 @@ impl ConflictReader {
             let provider = self.owner(failure.stream_origin).map(|owner| owner.node);
             let now = self.node.clocks.mono();
             self.node.conflicts.modify_stuck(|stuck| {
-                stuck.note(failure, provider, now);
-                self.settle(stuck);
+                stuck.note_failure(failure, provider, now);
+                self.forget_recovered(stuck);
             });
         }
         Ok(())
     }
 
     /// Forgets failures that are over. Returns whether there was one.
-    fn settle(&self, stuck: &mut StuckEdges) -> bool {
+    fn forget_recovered(&self, stuck: &mut StuckEdges) -> bool {
         let (facts, roster) = (self.node.server.last_facts(), self.node.cluster.roster());
         let applied = |origin| {
-            applied(
+            applied_position(
                 facts.as_deref()?,
                 roster.as_ref()?,
                 self.owner(origin)?.node,
             )
         };
         let before = stuck.iter().count();
-        stuck.settle(self.node.clocks.mono(), applied);
+        stuck.forget_recovered(self.node.clocks.mono(), applied);
         stuck.iter().count() < before
     }
 
     /// Looks at the counts when they may have changed.
-    async fn count(&mut self, now: Mono) -> anyhow::Result<()> {
+    async fn refresh_counts(&mut self, now: Mono) -> anyhow::Result<()> {
         let due = |last: Option<Mono>, period| last.is_none_or(|last| now.since(last) >= period);
         let postgres = &self.node.postgres;
         let some = self.node.conflicts.report().day.lines > 0;
@@ -271,9 +274,9 @@ impl ConflictReader {
                 .distrust_conflicts(pair.0, pair.1, from, period.until)
                 .await?;
             if marked > 0 {
-                let conflicts = counted(marked, "conflict was", "conflicts were");
+                let conflicts = count_noun(marked, "conflict was", "conflicts were");
                 let text = format!("{conflicts} decided by clocks that can't be trusted");
-                self.node.event(EventKind::ConflictsDistrusted, text);
+                self.node.record_event(EventKind::ConflictsDistrusted, text);
                 self.dirty = true;
             }
             self.marked.insert(mark);

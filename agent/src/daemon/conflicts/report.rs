@@ -5,7 +5,9 @@ use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::context::ConflictsContext;
 use crate::postgres::conflicts::history::ConflictFilter;
 use anyhow::{Context, bail};
-use pgaa_core::conflicts::report::{ConflictReport, Hot, Query, SCHEMA_VERSION, advice};
+use pgaa_core::conflicts::report::{
+    ConflictQuery, ConflictReport, HotSpot, SCHEMA_VERSION, conflict_advice,
+};
 use pgaa_core::ids::NodeId;
 
 /// More single conflicts than this are no answer for people, nor for most programs; the table has
@@ -13,8 +15,11 @@ use pgaa_core::ids::NodeId;
 const SINGLE_MAX: u32 = 1_000;
 
 /// What this node has met.
-pub async fn report(node: &ConflictsContext, query: Query) -> anyhow::Result<ConflictReport> {
-    let pair = pair(node, query.pair.as_ref())?;
+pub async fn build_report(
+    node: &ConflictsContext,
+    query: ConflictQuery,
+) -> anyhow::Result<ConflictReport> {
+    let pair = resolve_pair(node, query.pair.as_ref())?;
     if let Some(table) = &query.table
         && !node.postgres.conflicts.conflict_table_known(table).await?
     {
@@ -29,9 +34,9 @@ pub async fn report(node: &ConflictsContext, query: Query) -> anyhow::Result<Con
         me: node.settings.node.name.to_string(),
         limit: query.limit.min(SINGLE_MAX),
     };
-    let told = node.postgres.conflicts.conflicts(&wanted).await?;
-    let list = |of: &str| -> Vec<Hot> {
-        let of = told.hot.iter().filter(|(kind, _)| kind == of);
+    let reported = node.postgres.conflicts.conflicts(&wanted).await?;
+    let list = |of: &str| -> Vec<HotSpot> {
+        let of = reported.hot.iter().filter(|(kind, _)| kind == of);
         of.map(|(_, hot)| hot.clone()).collect()
     };
     let mut report = ConflictReport {
@@ -39,20 +44,20 @@ pub async fn report(node: &ConflictsContext, query: Query) -> anyhow::Result<Con
         node: wanted.me.clone(),
         at: node.clocks.wall(),
         since: query.since,
-        counts: told.counts,
+        counts: reported.counts,
         tables: list("table"),
         keys: list("key"),
         pairs: list("pair"),
-        conflicts: told.single,
+        conflicts: reported.single,
         advice: Vec::new(),
         suggestions: node.postgres.conflicts.merge_suggestions(&wanted).await?,
         off: node.conflicts.report().off.clone(),
     };
-    report.advice = advice(&report);
+    report.advice = conflict_advice(&report);
     Ok(report)
 }
 
-fn pair(
+fn resolve_pair(
     node: &AgentState,
     names: Option<&(String, String)>,
 ) -> anyhow::Result<Option<(NodeId, NodeId)>> {

@@ -5,8 +5,8 @@
 use crate::daemon::state::context::ConflictsContext;
 use crate::events::EventKind;
 use log::warn;
-use pgaa_core::conflicts::remedy::explain;
-use pgaa_core::conflicts::stuck::Stuck;
+use pgaa_core::conflicts::remedy::explain_failure;
+use pgaa_core::conflicts::stuck::StuckEdge;
 use pgaa_core::ids::Lsn;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,7 +26,8 @@ pub async fn run(node: Arc<ConflictsContext>) {
     loop {
         let edges = watched.borrow_and_update().clone();
         for (subscription, stuck) in edges.iter() {
-            if let Err(error) = handle(&node, stuck, streams.entry(subscription).or_default()).await
+            if let Err(error) =
+                resolve_failure(&node, stuck, streams.entry(subscription).or_default()).await
             {
                 warn!("a transaction that can't be applied was not examined: {error:#}");
             }
@@ -37,9 +38,9 @@ pub async fn run(node: Arc<ConflictsContext>) {
     }
 }
 
-async fn handle(
+async fn resolve_failure(
     node: &ConflictsContext,
-    stuck: &Stuck,
+    stuck: &StuckEdge,
     handled: &mut Handled,
 ) -> anyhow::Result<()> {
     let failure = &stuck.failure;
@@ -60,15 +61,18 @@ async fn handle(
         .ddl
         .order_of(failure.schema_change.as_slice())
         .await?;
-    if !stuck.waits() && stuck.times > 1 && !std::mem::replace(&mut handled.has_event, true) {
+    if !stuck.is_waiting() && stuck.times > 1 && !std::mem::replace(&mut handled.has_event, true) {
         let text = format!(
             "changes of another node can't be applied: {}; for the transaction and the remedy see pgaa-agent status",
             failure.message
         );
-        node.event(EventKind::ApplyStuck, text);
+        node.record_event(EventKind::ApplyStuck, text);
     }
     node.conflicts.update_stuck(|edges| {
-        edges.note_unsettled(failure.subscription, explain(failure, stuck.times, order));
+        edges.note_unsettled(
+            failure.subscription,
+            explain_failure(failure, stuck.times, order),
+        );
         false
     });
     Ok(())

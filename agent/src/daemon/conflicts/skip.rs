@@ -2,13 +2,13 @@
 
 use crate::control::ActOutcome;
 use crate::daemon::cluster::membership;
-use crate::daemon::local::providers::{Edge, edge};
+use crate::daemon::local::providers::{Edge, inbound_edge};
 use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::context::ConflictsContext;
 use crate::durable;
 use crate::events::{EventKind, Severity};
 use anyhow::{Context, bail, ensure};
-use pgaa_core::conflicts::{Commit, Failure};
+use pgaa_core::conflicts::{Commit, WorkerFailure};
 use pgaa_core::ids::{Lsn, NodeId};
 use serde_json::json;
 use std::fs::File;
@@ -24,7 +24,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Skips the transaction of `provider` that `which` names by its commit's LSN or its number, if it
 /// is the one that stops the apply worker here.
-pub async fn skip(
+pub async fn skip_transaction(
     node: &Arc<ConflictsContext>,
     provider: &str,
     which: &str,
@@ -44,8 +44,11 @@ pub async fn skip(
         failure.attempts > 0,
         "this server still runs the module of an earlier release: pgaa-agent node restart"
     );
-    let (edge, path) = (edge(node, target)?, export_file(node, &name, commit)?);
-    let end = export(&edge, commit, &path)
+    let (edge, path) = (
+        inbound_edge(node, target)?,
+        export_file(node, &name, commit)?,
+    );
+    let end = export_transaction(&edge, commit, &path)
         .await
         .with_context(|| format!("it is not skipped; is {name} reachable?"))?;
     node.postgres
@@ -54,7 +57,7 @@ pub async fn skip(
         .await?;
     await_applied(node, commit).await?;
     node.conflicts
-        .modify_stuck(|stuck| stuck.passed(failure.subscription, commit.lsn));
+        .modify_stuck(|stuck| stuck.note_passed(failure.subscription, commit.lsn));
     let text = format!(
         "transaction {} of {name} (commit {}) was skipped here for the rows that fail; those rows are compared on \
          all nodes instead; all its changes are saved in {}",
@@ -75,7 +78,7 @@ pub async fn skip(
 }
 
 /// Returns where the transaction ends in its provider's WAL.
-async fn export(edge: &Edge, commit: Commit, path: &Path) -> anyhow::Result<Lsn> {
+async fn export_transaction(edge: &Edge, commit: Commit, path: &Path) -> anyhow::Result<Lsn> {
     let unwritable = || format!("{} can't be written", path.display());
     let mut file = BufWriter::new(File::create(path).with_context(unwritable)?);
     let (mut end, mut written) = (Lsn(0), Ok(()));
@@ -115,9 +118,9 @@ fn stuck_at(
     target: NodeId,
     name: &str,
     which: &str,
-) -> anyhow::Result<(Failure, Commit)> {
+) -> anyhow::Result<(WorkerFailure, Commit)> {
     let stuck = node.conflicts.stuck();
-    let failure = stuck.of(target).map(|stuck| &stuck.failure);
+    let failure = stuck.of_provider(target).map(|stuck| &stuck.failure);
     let found = failure.and_then(|failure| Some((failure.clone(), failure.commit?)));
     let Some((failure, commit)) = found else {
         bail!("no transaction of {name} is stuck here: pgaa-agent status");

@@ -12,7 +12,7 @@ use crate::events::EventKind;
 use crate::telemetry::ProbeAnswer;
 use log::debug;
 use pgaa_core::status::StatusReport;
-use pgaa_core::text::counted;
+use pgaa_core::text::count_noun;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -80,14 +80,14 @@ pub async fn drain_node(node: &Arc<FailoverContext>, reason: &'static str) -> Dr
             "{reason}: applications have up to {} s to move to other nodes",
             time_limit.as_secs()
         );
-        node.event(EventKind::Draining, text);
+        node.record_event(EventKind::Draining, text);
         let left = move_away(node, time_limit).await;
         if left > 0 {
-            let sessions = counted(left, "session", "sessions");
+            let sessions = count_noun(left, "session", "sessions");
             let text = format!(
                 "{reason}: terminating {sessions} whose transaction has outlasted network.drain_s"
             );
-            node.event(EventKind::TransactionsCut, text);
+            node.record_event(EventKind::TransactionsCut, text);
         }
     }
     node.failover.balancers.tell(ProbeAnswer::Avoid);

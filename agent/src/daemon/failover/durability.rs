@@ -134,7 +134,7 @@ impl DurabilityKeeper {
             let oldest = self.node.postgres.replication.oldest_commit_wait().await;
             let oldest = oldest.ok().flatten();
             if oldest.is_some() && oldest == before {
-                if let Err(error) = self.node.beat(Flush::Now).await {
+                if let Err(error) = self.node.write_heartbeat(Flush::Now).await {
                     debug!("no heartbeat for a commit that waits: {error:#}");
                 }
                 return;
@@ -298,7 +298,8 @@ impl DurabilityKeeper {
             (true, Some((since, false))) if now.since(since) >= SHORT_MIN => {
                 self.short = Some((since, true));
                 if let Some(finding) = report.finding() {
-                    self.node.event(EventKind::CopiesMissing, finding.text);
+                    self.node
+                        .record_event(EventKind::CopiesMissing, finding.text);
                 }
             }
             (true, Some(_)) | (false, None) => {}
@@ -310,7 +311,7 @@ impl DurabilityKeeper {
                         report.copies,
                         now.since(since).as_secs().max(1)
                     );
-                    self.node.event(EventKind::CopiesRestored, text);
+                    self.node.record_event(EventKind::CopiesRestored, text);
                 }
             }
         }

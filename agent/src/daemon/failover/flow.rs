@@ -13,7 +13,7 @@ const JOB: Job = Job::polling("controlling the flow of writes", Duration::from_s
 pub async fn run(node: Arc<FailoverContext>) {
     let (mut runner, mut before) = (JOB.runner(&node), FlowReading::default());
     loop {
-        runner.due().await;
+        runner.await_due().await;
         let subscribers = subscribers_of(&node);
         let names: Vec<&str> = subscribers.values().map(|it| it.name.as_str()).collect();
         let read = node

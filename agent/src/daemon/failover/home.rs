@@ -85,7 +85,7 @@ impl HomeElection {
         let site = decide_home(inputs.now, inputs.me, &near, &pace, &mut self.site);
         if mesh.claim > announcement.mesh {
             let text = "this node is now the home (/home): applications that use a single writer write here";
-            node.event(EventKind::HomeTaken, text);
+            node.record_event(EventKind::HomeTaken, text);
         }
         let word = HomeAnnouncement {
             able,
@@ -165,7 +165,7 @@ fn takes_writes(inputs: &Inputs<'_>) -> bool {
     let postgres = inputs.observed.postgres.known();
     state_of(inputs).0 == NodeState::Ready
         && postgres.is_some_and(|postgres| postgres.gate_open)
-        && clock::withheld(inputs).is_none()
+        && clock::unready_reason(inputs).is_none()
 }
 
 fn own_standing(inputs: &Inputs<'_>, able: bool) -> Writable {

@@ -26,7 +26,7 @@ pub async fn run(node: Arc<FailoverContext>) {
     };
     let (mut runner, mut known) = (JOB.runner(&node), None);
     loop {
-        runner.due().await;
+        runner.await_due().await;
         let has_left = *node.cluster.stage.borrow() == Stage::Left;
         let is_home = (!has_left).then(|| node.status().home.mesh == Some(node.id()));
         let state = node

@@ -25,7 +25,7 @@ pub async fn is_silent(node: &FailoverContext, member: NodeId) -> bool {
     if node.cluster.with_roster(|roster| roster.is_witness(member)) == Some(true) {
         return true;
     }
-    let Ok(server) = providers::server(node, member) else {
+    let Ok(server) = providers::member_server(node, member) else {
         return false;
     };
     !matches!(

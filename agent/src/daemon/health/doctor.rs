@@ -9,7 +9,7 @@ use crate::daemon::state::context::HealthContext;
 use crate::postgres::instance::sizing;
 use anyhow::Context;
 use futures_util::future::join_all;
-use pgaa_core::conflicts::report::Query;
+use pgaa_core::conflicts::report::ConflictQuery;
 use pgaa_core::doctor::{self, MeshFacts, ServerFacts};
 use pgaa_core::status::MemberReport;
 use pgaa_core::time::Wall;
@@ -23,7 +23,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(5);
 const DAY_MS: i64 = 86_400_000;
 
 /// The checklist of this node, as JSON.
-pub async fn check(node: &HealthContext) -> anyhow::Result<ActOutcome> {
+pub async fn run_checkup(node: &HealthContext) -> anyhow::Result<ActOutcome> {
     let report = Arc::clone(&node.status());
     let durability = node.settings.policy.durability;
     if node.settings.policy.is_witness {
@@ -50,13 +50,13 @@ pub async fn check(node: &HealthContext) -> anyhow::Result<ActOutcome> {
         )
     });
     let others: Vec<_> = others.collect();
-    let last_day = Query {
+    let last_day = ConflictQuery {
         since: Wall(node.clocks.wall().0 - DAY_MS),
-        ..Query::default()
+        ..ConflictQuery::default()
     };
     let (hot_tables, suggestions) = match report.conflicts.day.conflicts {
         0 => (Vec::new(), Vec::new()),
-        _ => conflicts::report(&node.for_conflicts, last_day)
+        _ => conflicts::build_report(&node.for_conflicts, last_day)
             .await
             .map(|it| (it.tables, it.suggestions))?,
     };
@@ -83,7 +83,7 @@ pub async fn check(node: &HealthContext) -> anyhow::Result<ActOutcome> {
 }
 
 async fn server_of(node: &HealthContext, member: &MemberReport) -> anyhow::Result<ServerFacts> {
-    let server = providers::server(node, member.node)?;
+    let server = providers::member_server(node, member.node)?;
     timeout(ANSWER_MAX, server.checkup())
         .await
         .context("its server doesn't answer")?

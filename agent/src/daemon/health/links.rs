@@ -36,12 +36,12 @@ struct Target {
 pub async fn run(node: Arc<HealthContext>) {
     let mut reports = node.watch_status();
     while reports.changed().await.is_ok() {
-        let found = node
-            .server
-            .last_facts()
-            .and_then(|facts| node.cluster.with_roster(|roster| targets(roster, &facts)));
+        let found = node.server.last_facts().and_then(|facts| {
+            node.cluster
+                .with_roster(|roster| probe_targets(roster, &facts))
+        });
         let targets = found.unwrap_or_default();
-        let probed = join_all(targets.iter().map(|target| probe(&node, target))).await;
+        let probed = join_all(targets.iter().map(|target| probe_link(&node, target))).await;
         let links: BTreeMap<NodeId, Link> = targets
             .iter()
             .zip(probed)
@@ -56,7 +56,7 @@ pub async fn run(node: Arc<HealthContext>) {
     }
 }
 
-fn targets(roster: &Roster, facts: &PostgresFacts) -> Vec<Target> {
+fn probe_targets(roster: &Roster, facts: &PostgresFacts) -> Vec<Target> {
     let orders = || facts.subscriptions.values().map(|it| &it.order);
     let is_relayed = |it: &SubscriptionFacts| matches!(it.order.route, Route::Relayed(_));
     let matters = |(name, it): &(&String, &SubscriptionFacts)| {
@@ -87,24 +87,24 @@ fn targets(roster: &Roster, facts: &PostgresFacts) -> Vec<Target> {
         .collect()
 }
 
-async fn probe(node: &HealthContext, target: &Target) -> Option<Link> {
+async fn probe_link(node: &HealthContext, target: &Target) -> Option<Link> {
     let round_trip_us = {
         let status = node.status();
         let mut rows = status.clock.rows.iter();
         rows.find(|row| (row.from, row.to) == (node.id(), target.node))
             .map_or(0, |row| row.round_trip_us)
     };
-    let patience = ACCEPT_MAX + 2 * Duration::from_micros(round_trip_us);
+    let time_limit = ACCEPT_MAX + 2 * Duration::from_micros(round_trip_us);
     if !matches!(
-        timeout(patience, TcpStream::connect(target.address)).await,
+        timeout(time_limit, TcpStream::connect(target.address)).await,
         Ok(Ok(_))
     ) {
         return Some(Link::Broken);
     }
     let (slot, server) = (
         target.slot.as_ref()?,
-        providers::server(node, target.node).ok()?,
+        providers::member_server(node, target.node).ok()?,
     );
-    let sender = timeout(ANSWER_MAX + 4 * patience, server.sender(slot)).await;
+    let sender = timeout(ANSWER_MAX + 4 * time_limit, server.sender(slot)).await;
     (sender == Ok(SenderObservation::Answered(None))).then_some(Link::Free)
 }

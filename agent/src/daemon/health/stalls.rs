@@ -38,14 +38,14 @@ pub async fn run(node: Arc<HealthContext>) {
         let late: Vec<_> = report
             .members
             .iter()
-            .filter_map(|member| candidate(&node, &report, member))
+            .filter_map(|member| stall_candidate(&node, &report, member))
             .collect();
         let causes = match late.is_empty() {
             true => {
                 node.for_conflicts.conflicts.clear_errors();
                 Vec::new()
             }
-            false => causes(&node, &late).await,
+            false => find_causes(&node, &late).await,
         };
         let codes = |findings: &[Finding]| {
             findings
@@ -65,7 +65,7 @@ pub async fn run(node: Arc<HealthContext>) {
 
 /// `status` has other findings for a provider that is down or relayed, a transaction that fails, and a worker that waits
 /// for another edge.
-fn candidate<'a>(
+fn stall_candidate<'a>(
     node: &HealthContext,
     report: &StatusReport,
     provider: &'a MemberReport,
@@ -81,7 +81,12 @@ fn candidate<'a>(
             edge.state,
             EdgeState::Replicating | EdgeState::Connecting | EdgeState::Down
         )
-        && node.for_conflicts.conflicts.stuck().of(id).is_none();
+        && node
+            .for_conflicts
+            .conflicts
+            .stuck()
+            .of_provider(id)
+            .is_none();
     let facts = node.server.last_facts().filter(|_| is_expected)?;
     let heartbeat = facts.heartbeats.get(&id)?;
     let clock = report
@@ -114,45 +119,45 @@ fn candidate<'a>(
     })
 }
 
-async fn causes(node: &HealthContext, late: &[Candidate<'_>]) -> Vec<Finding> {
+async fn find_causes(node: &HealthContext, late: &[Candidate<'_>]) -> Vec<Finding> {
     let workers = node.postgres.replication.apply_workers().await;
     let workers = workers
         .inspect_err(|error| debug!("the apply workers can't be observed: {error}"))
         .unwrap_or_default();
     let edges = late
         .iter()
-        .filter_map(|edge| Some(cause(node, edge, workers.get(&edge.slot)?)));
+        .filter_map(|edge| Some(diagnose_cause(node, edge, workers.get(&edge.slot)?)));
     join_all(edges).await.into_iter().flatten().collect()
 }
 
-async fn cause(
+async fn diagnose_cause(
     node: &HealthContext,
     edge: &Candidate<'_>,
     worker: &ApplyWorker,
 ) -> Option<Finding> {
-    let patience = ANSWER_MAX + edge.round_trip * ROUND_TRIPS;
+    let time_limit = ANSWER_MAX + edge.round_trip * ROUND_TRIPS;
     let late = LateEdge {
         provider: edge.provider.name.clone(),
         address: edge.provider.endpoints?.postgres,
         lag: edge.lag,
         worker: worker.process.clone(),
         last_error: node.for_conflicts.conflicts.last_error(worker.subscription),
-        sender: sender(node, edge.provider.node, &edge.slot, patience).await?,
+        sender: observe_sender(node, edge.provider.node, &edge.slot, time_limit).await?,
     };
     late.cause()
 }
 
-async fn sender(
+async fn observe_sender(
     node: &HealthContext,
     provider: NodeId,
     slot: &str,
-    patience: Duration,
+    time_limit: Duration,
 ) -> Option<SenderObservation> {
-    let server = providers::server(node, provider).ok()?;
+    let server = providers::member_server(node, provider).ok()?;
     let silent =
-        |_| SenderObservation::Unreachable(format!("no answer within {} s", patience.as_secs()));
+        |_| SenderObservation::Unreachable(format!("no answer within {} s", time_limit.as_secs()));
     Some(
-        timeout(patience, server.sender(slot))
+        timeout(time_limit, server.sender(slot))
             .await
             .unwrap_or_else(silent),
     )

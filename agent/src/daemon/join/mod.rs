@@ -145,7 +145,7 @@ fn report_failure(node: &JoinContext, what: &str, failure: &JoinFailure, last: &
         command: "pgaa-agent events".to_owned(),
     }));
     if text != *last {
-        node.event(EventKind::JoinFailed, text.clone());
+        node.record_event(EventKind::JoinFailed, text.clone());
         *last = text;
     }
 }
@@ -188,7 +188,8 @@ fn call_error(error: &PeerError) -> CallError {
 
 impl Joiner<'_> {
     fn dsn(&self, member: &OtherMember) -> JoinResult<String> {
-        super::local::providers::dsn(self.0, member.node, member.postgres).map_err(join_failure)
+        super::local::providers::member_dsn(self.0, member.node, member.postgres)
+            .map_err(join_failure)
     }
 }
 
@@ -300,7 +301,7 @@ impl JoinHost for Joiner<'_> {
 
     fn remark(&self, remark: JoinProblem) {
         let text = format!("{}; {}", remark.text, remark.command);
-        self.0.event(EventKind::JoinRemark, text);
+        self.0.record_event(EventKind::JoinRemark, text);
     }
 
     fn now(&self) -> Mono {
@@ -345,7 +346,7 @@ impl JoinHost for Joiner<'_> {
         let forgotten =
             super::cluster::membership::replace_member(&self.0.for_cluster, member).await;
         let reported = forgotten.map_err(join_failure)?;
-        self.0.event(EventKind::Replaced, reported);
+        self.0.record_event(EventKind::Replaced, reported);
         Ok(())
     }
 
@@ -567,7 +568,7 @@ impl JoinHost for Joiner<'_> {
             .map_err(join_failure)?;
         let text = "this node lacks changes of another one, or its schema has diverged: client connections are \
              blocked, and the node resynchronises as soon as the others have all that they can apply of its changes";
-        self.0.event(EventKind::Resyncing, text);
+        self.0.record_event(EventKind::Resyncing, text);
         Ok(())
     }
 
@@ -583,7 +584,11 @@ impl JoinHost for Joiner<'_> {
     }
 
     async fn fence(&self) -> JoinResult<(u64, Lsn)> {
-        let number = self.0.beat(Flush::Now).await.map_err(join_failure)?;
+        let number = self
+            .0
+            .write_heartbeat(Flush::Now)
+            .await
+            .map_err(join_failure)?;
         let position = self
             .0
             .postgres

@@ -54,7 +54,7 @@ pub fn quarantine_if_replaced(node: &AgentState) -> anyhow::Result<bool> {
         lifecycle.quarantined = Some(reason.to_owned());
         lifecycle.replaced = true;
     })?;
-    node.event(EventKind::Quarantined, reason);
+    node.record_event(EventKind::Quarantined, reason);
     Ok(true)
 }
 

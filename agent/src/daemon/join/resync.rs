@@ -65,7 +65,7 @@ pub(super) async fn give_up(node: &Arc<JoinContext>) -> anyhow::Result<()> {
         lifecycle.stage = Stage::Joining(JoinPhase::Leasing);
     })?;
     let text = "the operator replaces the data of this node: it joins again";
-    node.event(EventKind::Reinitialising, text);
+    node.record_event(EventKind::Reinitialising, text);
     Ok(())
 }
 
@@ -148,7 +148,7 @@ pub(super) async fn export_database(node: &JoinContext) -> anyhow::Result<()> {
         "this node is emptied and resynchronises; its former data is in {} (pg_restore)",
         file.display()
     );
-    node.event(EventKind::Exported, text);
+    node.record_event(EventKind::Exported, text);
     Ok(())
 }
 
@@ -175,7 +175,7 @@ pub(super) async fn export_unsent(
         .flatten()
         .unwrap_or_default();
     // Only WAL that is on disk is decoded.
-    node.beat(Flush::Now).await?;
+    node.write_heartbeat(Flush::Now).await?;
     let part = File::create(directory.join(UNFINISHED));
     let part = part.with_context(|| format!("{} can't be written", file.display()))?;
     own_server(node)?
@@ -186,7 +186,7 @@ pub(super) async fn export_unsent(
         "the changes of this node that the others lack are in {}",
         file.display()
     );
-    node.event(EventKind::Exported, text);
+    node.record_event(EventKind::Exported, text);
     Ok(())
 }
 

@@ -8,7 +8,7 @@ use pgaa_core::roster::Roster;
 use std::collections::BTreeMap;
 
 /// Reads them, and keeps what is new.
-pub async fn read(
+pub async fn read_and_store(
     node: &AgentState,
     conflicts: &Conflicts,
 ) -> Result<BTreeMap<u32, NodeId>, SqlError> {

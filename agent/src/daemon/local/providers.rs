@@ -11,7 +11,11 @@ use pgaa_core::roster::Roster;
 use std::net::SocketAddr;
 
 /// How the server of one member is reached from here.
-pub fn dsn(node: &AgentState, member: NodeId, address: SocketAddr) -> Result<String, BadConninfo> {
+pub fn member_dsn(
+    node: &AgentState,
+    member: NodeId,
+    address: SocketAddr,
+) -> Result<String, BadConninfo> {
     let files = node.credentials.files();
     let remote = Remote {
         node: member,
@@ -26,10 +30,10 @@ pub fn dsn(node: &AgentState, member: NodeId, address: SocketAddr) -> Result<Str
 }
 
 /// The server of a member, with or without a subscription to it.
-pub fn server(node: &AgentState, member: NodeId) -> anyhow::Result<Source> {
+pub fn member_server(node: &AgentState, member: NodeId) -> anyhow::Result<Source> {
     let known = |roster: &Roster| Some(roster.records.get(&member)?.endpoints.postgres);
     let address = node.cluster.with_roster(known).flatten();
-    let conninfo = dsn(node, member, address.context("that node is not a member")?)?;
+    let conninfo = member_dsn(node, member, address.context("that node is not a member")?)?;
     Ok(Source::new(
         &node.settings,
         conninfo,
@@ -48,12 +52,12 @@ pub struct Edge {
 }
 
 /// The server of a node that this one subscribes to.
-pub fn provider(node: &AgentState, target: NodeId) -> anyhow::Result<Source> {
-    Ok(edge(node, target)?.source)
+pub fn provider_server(node: &AgentState, target: NodeId) -> anyhow::Result<Source> {
+    Ok(inbound_edge(node, target)?.source)
 }
 
 /// The edge from a node to this one.
-pub fn edge(node: &AgentState, target: NodeId) -> anyhow::Result<Edge> {
+pub fn inbound_edge(node: &AgentState, target: NodeId) -> anyhow::Result<Edge> {
     let roster = node.cluster.roster();
     let roster = roster.context("this node is in no cluster: nothing is applied here")?;
     let name = roster.name_of(target);
@@ -62,7 +66,7 @@ pub fn edge(node: &AgentState, target: NodeId) -> anyhow::Result<Edge> {
     let provider = pglogical_node_name(target, epoch);
     let record = roster.records.get(&target);
     let record = record.with_context(|| format!("nothing is known of {name} yet"))?;
-    let conninfo = dsn(node, target, record.endpoints.postgres)?;
+    let conninfo = member_dsn(node, target, record.endpoints.postgres)?;
     let facts = node.server.last_facts();
     let facts = facts.context("PostgreSQL has not answered yet: pgaa-agent status")?;
     let found = facts
@@ -83,7 +87,7 @@ pub fn edge(node: &AgentState, target: NodeId) -> anyhow::Result<Edge> {
 }
 
 /// How far the changes of a node were applied here.
-pub fn applied(facts: &PostgresFacts, roster: &Roster, provider: NodeId) -> Option<Lsn> {
+pub fn applied_position(facts: &PostgresFacts, roster: &Roster, provider: NodeId) -> Option<Lsn> {
     let name = pglogical_node_name(provider, roster.epoch(provider)?);
     let mut subscriptions = facts.subscriptions.values();
     let found = subscriptions.find(|subscription| subscription.provider == name)?;

@@ -7,7 +7,7 @@ use anyhow::Context;
 use std::sync::Arc;
 
 /// Runs work on the server's files or programs beside the loop, with the settings in force.
-pub async fn blocking<T: Send + 'static, E: Into<anyhow::Error>>(
+pub async fn run_blocking<T: Send + 'static, E: Into<anyhow::Error>>(
     node: &AgentState,
     work: impl FnOnce(&Settings) -> Result<T, E> + Send + 'static,
 ) -> anyhow::Result<T> {
@@ -20,7 +20,7 @@ pub async fn blocking<T: Send + 'static, E: Into<anyhow::Error>>(
 /// Writes our file, and returns whether it has changed.
 pub async fn write_file(node: &AgentState) -> anyhow::Result<bool> {
     let _alone = node.config.writing.lock().await;
-    let (needed, done) = blocking(node, postgres::write_conf).await?;
+    let (needed, done) = run_blocking(node, postgres::write_conf).await?;
     node.postgres.observer.compare_settings_with(needed).await;
     Ok(!done.is_empty())
 }

@@ -6,7 +6,7 @@ use crate::daemon::config;
 use crate::daemon::failover::durability;
 use crate::daemon::join;
 use crate::daemon::local::origins;
-use crate::daemon::local::server_conf::{blocking, set_gate, write_settings};
+use crate::daemon::local::server_conf::{run_blocking, set_gate, write_settings};
 use crate::daemon::rows::check;
 use crate::daemon::schema::lease;
 use crate::daemon::state::agent::AgentState;
@@ -29,20 +29,24 @@ pub type Dsns = BTreeMap<NodeId, String>;
 
 /// Carries out `actions` in order; neighbours of the same kind side by side. Stops at the first
 /// failure: what comes later may rest on it.
-pub async fn act(node: &Arc<DaemonContext>, actions: &[Action], dsns: &Dsns) -> PlanOutcome {
+pub async fn perform_actions(
+    node: &Arc<DaemonContext>,
+    actions: &[Action],
+    dsns: &Dsns,
+) -> PlanOutcome {
     let mut outcome = PlanOutcome::default();
     for group in actions.chunk_by(side_by_side) {
         let mut running = JoinSet::new();
         for action in group.iter().cloned() {
             let (node, dsns) = (Arc::clone(node), dsns.clone());
             running.spawn(async move {
-                let result = one(&node, &action, &dsns).await;
+                let result = perform_action(&node, &action, &dsns).await;
                 (action, result)
             });
         }
         while let Some(finished) = running.join_next().await {
             match finished {
-                Ok((action, Ok(()))) => note(node, &action, &mut outcome),
+                Ok((action, Ok(()))) => note_done_action(node, &action, &mut outcome),
                 Ok((action, Err(error))) => {
                     outcome
                         .failure
@@ -81,20 +85,18 @@ fn side_by_side(a: &Action, b: &Action) -> bool {
     )
 }
 
-fn note(node: &AgentState, action: &Action, outcome: &mut PlanOutcome) {
+fn note_done_action(node: &AgentState, action: &Action, outcome: &mut PlanOutcome) {
     // The join task emits its own events.
     if !outcome.note_done(action) {
         return;
     }
     if let Action::GiveUpSlot {
-        subscriber,
-        because,
-        ..
+        subscriber, reason, ..
     } = action
     {
-        gave_up(node, *subscriber, because);
+        gave_up(node, *subscriber, reason);
     }
-    let severity = if action.destructive() {
+    let severity = if action.is_destructive() {
         Severity::Warning
     } else {
         Severity::Info
@@ -104,33 +106,37 @@ fn note(node: &AgentState, action: &Action, outcome: &mut PlanOutcome) {
 
 /// The one act of this agent that costs somebody data they have to fetch again: it is told apart
 /// from all others, and with what led to it.
-fn gave_up(node: &AgentState, subscriber: NodeId, because: &str) {
+fn gave_up(node: &AgentState, subscriber: NodeId, reason: &str) {
     let name = node
         .cluster
         .with_roster(|roster| roster.name_of(subscriber));
     let name = name.unwrap_or_else(|| subscriber.short());
-    node.event(
+    node.record_event(
         EventKind::SlotDropped,
-        format!("the slot of {name} was dropped, and {name} lacks changes of this node: {because}"),
+        format!("the slot of {name} was dropped, and {name} lacks changes of this node: {reason}"),
     );
 }
 
-async fn one(node: &Arc<DaemonContext>, action: &Action, dsns: &Dsns) -> anyhow::Result<()> {
+async fn perform_action(
+    node: &Arc<DaemonContext>,
+    action: &Action,
+    dsns: &Dsns,
+) -> anyhow::Result<()> {
     let sql = &node.postgres;
     match action {
-        Action::Prepare => done(sql.setup.prepare(node.id()).await),
+        Action::Prepare => discard_value(sql.setup.prepare(node.id()).await),
         Action::WriteSettings => write_settings(&node.agent).await,
         Action::RestartPostgres { .. } => config::restart::of_new_node(&node.for_config).await,
         Action::AdmitMembers { members } => {
             postgres::admit(&node.config.loaded().settings, members)?;
-            done(sql.instance.reload_conf().await)
+            discard_value(sql.instance.reload_conf().await)
         }
         Action::DropSubscription {
             subscription,
             compare,
         } => {
             // Its rows stay, and it is known whose they are by its subscription.
-            origins::read(node, &node.postgres.conflicts).await?;
+            origins::read_and_store(node, &node.postgres.conflicts).await?;
             // Before: what isn't dropped yet is found again after a crash.
             if let Some(gone) = compare {
                 sql.replication.disable(&[subscription.as_str()]).await?;
@@ -139,34 +145,38 @@ async fn one(node: &Arc<DaemonContext>, action: &Action, dsns: &Dsns) -> anyhow:
                     "{gone} was removed, and its last changes may have reached only some members: all \
                      tables are compared"
                 );
-                node.event(EventKind::ComparedWithout, text);
+                node.record_event(EventKind::ComparedWithout, text);
             }
-            done(sql.replication.drop_subscription(subscription).await)
+            discard_value(sql.replication.drop_subscription(subscription).await)
         }
-        Action::DropSlot { slot, .. } => done(sql.replication.drop_slot(slot, true).await),
+        Action::DropSlot { slot, .. } => discard_value(sql.replication.drop_slot(slot, true).await),
         Action::GiveUpSlot { slot, .. } => {
             sql.replication.give_up_slot(slot).await?;
             // It lies a little behind, on a disk that is about to fill; it is made anew.
-            done(sql.rows.forget_deletes().await)
+            discard_value(sql.rows.forget_deletes().await)
         }
-        Action::Checkpoint => done(sql.instance.checkpoint().await),
+        Action::Checkpoint => discard_value(sql.instance.checkpoint().await),
         Action::EnsureLocalNode => {
             let dsn = node.postgres.replication.local_conninfo()?;
-            done(sql.replication.ensure_local_node(node.id(), &dsn).await)
+            discard_value(sql.replication.ensure_local_node(node.id(), &dsn).await)
         }
-        Action::CreateSlot { subscription, .. } => done(create_slot(node, subscription).await),
+        Action::CreateSlot { subscription, .. } => {
+            discard_value(create_slot(node, subscription).await)
+        }
         Action::CreateLateSlot {
             subscriber,
             subscription,
         } => {
             let start = create_slot(node, subscription).await?;
-            done(node.cluster.update_lifecycle(|lifecycle| {
+            discard_value(node.cluster.update_lifecycle(|lifecycle| {
                 lifecycle.late_slots.insert(*subscriber, start);
             }))
         }
-        Action::NoteLinked { member } => done(node.cluster.update_lifecycle(|lifecycle| {
-            lifecycle.joined_without.remove(member);
-        })),
+        Action::NoteLinked { member } => {
+            discard_value(node.cluster.update_lifecycle(|lifecycle| {
+                lifecycle.joined_without.remove(member);
+            }))
+        }
         Action::CreateSubscription {
             provider,
             subscription,
@@ -180,7 +190,7 @@ async fn one(node: &Arc<DaemonContext>, action: &Action, dsns: &Dsns) -> anyhow:
                 .flatten();
             let provider =
                 pglogical_node_name(*provider, epoch.context("the provider is not a member")?);
-            done(
+            discard_value(
                 sql.replication
                     .create_subscription_disabled(subscription, &provider, dsn, Forward::Nothing)
                     .await,
@@ -193,27 +203,29 @@ async fn one(node: &Arc<DaemonContext>, action: &Action, dsns: &Dsns) -> anyhow:
             let dsn = dsns
                 .get(provider)
                 .context("the provider's address is not known")?;
-            done(
+            discard_value(
                 sql.replication
                     .redirect_subscription(subscription, dsn)
                     .await,
             )
         }
         Action::EnableSubscription { subscription, .. } => {
-            done(sql.replication.enable(&[subscription.as_str()]).await)
+            discard_value(sql.replication.enable(&[subscription.as_str()]).await)
         }
         Action::DisableSubscription { subscription, .. } => {
-            done(sql.replication.disable(&[subscription.as_str()]).await)
+            discard_value(sql.replication.disable(&[subscription.as_str()]).await)
         }
-        Action::Quarantine { because } => quarantine(node, because),
-        Action::SetRoutes { routes, .. } => done(sql.replication.set_routes(routes).await),
+        Action::Quarantine { reason } => enter_quarantine(node, reason),
+        Action::SetRoutes { routes, .. } => discard_value(sql.replication.set_routes(routes).await),
         Action::KickSubscription { subscription, .. } => {
-            done(sql.replication.kick(subscription).await)
+            discard_value(sql.replication.kick(subscription).await)
         }
         Action::ReconnectReceiver { subscription, .. } => {
-            done(sql.replication.reconnect_receiver(subscription).await)
+            discard_value(sql.replication.reconnect_receiver(subscription).await)
         }
-        Action::EndStaleSender { slot, .. } => done(sql.replication.end_sender(slot).await),
+        Action::EndStaleSender { slot, .. } => {
+            discard_value(sql.replication.end_sender(slot).await)
+        }
         Action::AddTable {
             table,
             send_existing,
@@ -221,11 +233,11 @@ async fn one(node: &Arc<DaemonContext>, action: &Action, dsns: &Dsns) -> anyhow:
             crate::failpoint::reached("add_table").await;
             // No table enters the set of one member while another copies from it.
             let _free = node.for_join.join_lease.lock_unless_leased().await?;
-            done(sql.tables.add_table(table, *send_existing).await)
+            discard_value(sql.tables.add_table(table, *send_existing).await)
         }
         Action::DeclareReady => {
             node.cluster.enter_stage(Stage::Ready)?;
-            node.event(EventKind::Ready, "this node is ready: it is in the mesh");
+            node.record_event(EventKind::Ready, "this node is ready: it is in the mesh");
             Ok(())
         }
         Action::OpenGate => {
@@ -238,7 +250,7 @@ async fn one(node: &Arc<DaemonContext>, action: &Action, dsns: &Dsns) -> anyhow:
             durability::initialise_standbys(&node.for_failover).await?;
             set_gate(node, Gate::Open).await
         }
-        Action::ShutGate => set_gate(node, Gate::Shut).await,
+        Action::CloseGate => set_gate(node, Gate::Shut).await,
         Action::StartJoin => {
             join::request_join(&node.for_join);
             Ok(())
@@ -254,7 +266,7 @@ async fn one(node: &Arc<DaemonContext>, action: &Action, dsns: &Dsns) -> anyhow:
         Action::AnnounceLeaving { unsettled } => {
             membership::announce_leaving(&node.for_cluster, *unsettled).await
         }
-        Action::FinishLeaving => leave(node).await,
+        Action::FinishLeaving => drop_own_edges(node).await,
         Action::TakeOrdinal { ordinal } => {
             // Event triggers need it as soon as the schema can change.
             let replicated = lease::replicates_schema(node.cluster.lifecycle().stage);
@@ -281,23 +293,23 @@ async fn create_slot(node: &AgentState, subscription: &str) -> anyhow::Result<Ls
     Ok(node.postgres.replication.create_slot(&slot).await?.position)
 }
 
-fn done<T, E: Into<anyhow::Error>>(result: Result<T, E>) -> anyhow::Result<()> {
+fn discard_value<T, E: Into<anyhow::Error>>(result: Result<T, E>) -> anyhow::Result<()> {
     result.map(|_| ()).map_err(Into::into)
 }
 
-fn quarantine(node: &AgentState, because: &str) -> anyhow::Result<()> {
+fn enter_quarantine(node: &AgentState, reason: &str) -> anyhow::Result<()> {
     node.cluster
-        .update_lifecycle(|lifecycle| lifecycle.quarantined = Some(because.to_owned()))?;
-    node.event(
+        .update_lifecycle(|lifecycle| lifecycle.quarantined = Some(reason.to_owned()))?;
+    node.record_event(
         EventKind::Quarantined,
-        format!("this node is quarantined until an operator decides: {because}"),
+        format!("this node is quarantined until an operator decides: {reason}"),
     );
     Ok(())
 }
 
 /// Has the server load this agent's module at its next start.
 pub async fn upgrade_module(node: &AgentState) -> anyhow::Result<()> {
-    if blocking(node, postgres::instance::provision::upgrade_module).await? {
+    if run_blocking(node, postgres::instance::provision::upgrade_module).await? {
         // A server that is down reads the settings when it starts.
         let _ = node.postgres.instance.reload_conf().await;
     }
@@ -305,13 +317,13 @@ pub async fn upgrade_module(node: &AgentState) -> anyhow::Result<()> {
 }
 
 /// Drops every edge of ours. Origins stay, so that their numbers are never given to another.
-async fn leave(node: &DaemonContext) -> anyhow::Result<()> {
+async fn drop_own_edges(node: &DaemonContext) -> anyhow::Result<()> {
     if join::replacement::quarantine_if_replaced(node)? {
         return Ok(());
     }
     if node.settings.policy.is_witness {
         node.cluster.enter_stage(Stage::Left)?;
-        node.event(EventKind::Left, "this witness is no longer in the mesh");
+        node.record_event(EventKind::Left, "this witness is no longer in the mesh");
         return Ok(());
     }
     node.postgres.copier.drop_all_edges().await?;
@@ -328,6 +340,6 @@ async fn leave(node: &DaemonContext) -> anyhow::Result<()> {
         }
         Some(true) | None => "this node has left the mesh; its database is kept",
     };
-    node.event(EventKind::Left, text);
+    node.record_event(EventKind::Left, text);
     Ok(())
 }

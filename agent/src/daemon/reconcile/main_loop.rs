@@ -5,8 +5,8 @@ use super::upgrade;
 use crate::daemon::cluster::heartbeat;
 use crate::daemon::config::next_start::StartJudge;
 use crate::daemon::failover::home::HomeElection;
-use crate::daemon::local::providers::dsn;
-use crate::daemon::local::server_conf::blocking;
+use crate::daemon::local::providers::member_dsn;
+use crate::daemon::local::server_conf::run_blocking;
 use crate::daemon::schema::order;
 use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::context::DaemonContext;
@@ -19,7 +19,7 @@ use crate::postgres::{self, Inspector};
 use crate::telemetry::Systemd;
 use log::{debug, error, warn};
 use pgaa_core::action::Action;
-use pgaa_core::check::check;
+use pgaa_core::check::check_plan;
 use pgaa_core::clock::distrust::Distrust;
 use pgaa_core::home::HomeAnnouncement;
 use pgaa_core::idle::IdleTimer;
@@ -27,11 +27,11 @@ use pgaa_core::ids::NodeId;
 use pgaa_core::lifecycle::Lifecycle;
 use pgaa_core::memory::Memory;
 use pgaa_core::observed::{ApplyFailure, DiskFacts, Fact, Observed, PostgresFacts};
-use pgaa_core::plan::{Inputs, Plan, plan, state_of};
+use pgaa_core::plan::{Inputs, Plan, make_plan, state_of};
 use pgaa_core::publish::{PublishedFacts, Publisher};
 use pgaa_core::reconcile::{self, IDLE_INTERVAL, PlanOutcome};
 use pgaa_core::record::{JoinPhase, NodeRecord};
-use pgaa_core::report::report;
+use pgaa_core::report::build_report;
 use pgaa_core::roles;
 use pgaa_core::roster::Roster;
 use pgaa_core::state::NodeState;
@@ -155,13 +155,13 @@ impl Reconciler {
             self.systemd.watchdog();
             tokio::select! {
                 () = node.cluster.changed.notified() => {}
-                () = self.rest(pause) => {}
+                () = self.await_next_run(pause) => {}
             }
         }
     }
 
     /// At rest all that is periodic turns together.
-    async fn rest(&self, pause: Duration) {
+    async fn await_next_run(&self, pause: Duration) {
         if pause == IDLE_INTERVAL {
             self.node.clocks.pulse(IDLE_INTERVAL).await;
         } else {
@@ -172,14 +172,15 @@ impl Reconciler {
     /// One turn. Returns how long the next may wait when nothing wakes it.
     async fn run_once(&mut self) -> Duration {
         let mut observation = self.observe().await;
-        if self.upgrade(&observation).await {
+        if self.upgrade_if_due(&observation).await {
             observation = self.observe().await;
         }
         self.note_observation(&observation);
         let node = Arc::clone(&self.node);
         let inputs = observation.inputs(&node, &self.memory);
-        let plan = plan(&inputs);
-        node.server.set_idle(self.idle.note(&inputs, &plan));
+        let plan = make_plan(&inputs);
+        node.server
+            .set_idle(self.idle.note_iteration(&inputs, &plan));
         if plan.waiting.iter().any(|on| on.kind == "clock") {
             node.for_clock.skew.request_measurement();
         }
@@ -190,13 +191,13 @@ impl Reconciler {
         let report = self.report(&observation, &plan, home);
         self.publish(&observation, word, &report);
         node.set_status(Arc::new(report));
-        if let Err(flaw) = check(&plan, &observation.inputs(&node, &self.memory)) {
+        if let Err(flaw) = check_plan(&plan, &observation.inputs(&node, &self.memory)) {
             error!("a plan was refused, please report this: {flaw}");
-            node.event(EventKind::PlanRefused, flaw.to_string());
+            node.record_event(EventKind::PlanRefused, flaw.to_string());
             return IDLE_INTERVAL;
         }
         self.carry_roles(&observation).await;
-        let outcome = self.carry_out(&plan, &observation.dsns).await;
+        let outcome = self.apply_decided(&plan, &observation.dsns).await;
         self.note_outcome(&observation, &outcome);
         let started = enabled_subscriptions(&outcome.done);
         if !started.is_empty() {
@@ -215,15 +216,15 @@ impl Reconciler {
 
     /// Takes the step of an upgrade that is due, and returns whether it has. A new agent may bring migrations and
     /// functions, so the database is prepared again once after each start, and when the server has loaded the module.
-    async fn upgrade(&mut self, observation: &Observation) -> bool {
+    async fn upgrade_if_due(&mut self, observation: &Observation) -> bool {
         let node = Arc::clone(&self.node);
         let facts = observation.observed.postgres.known();
         let has_module = facts.is_some_and(upgrade::has_module);
         let due = !self.migrated || has_module && !self.had_module;
         let done = if due && facts.is_some_and(|facts| facts.epoch.is_some()) {
-            upgrade::migrate(&node).await
+            upgrade::migrate_schema(&node).await
         } else if can_finish(&observation.inputs(&node, &self.memory)) {
-            upgrade::finish(&node).await
+            upgrade::finish_upgrade(&node).await
         } else {
             return false;
         };
@@ -265,9 +266,9 @@ impl Reconciler {
     /// Carries the plan out. pglogical's manager sleeps for up to a second, with its node locked,
     /// when it has looked too early for a worker that it started; enabling the next subscription
     /// would wait for that. So it is woken all the while.
-    async fn carry_out(&self, plan: &Plan, dsns: &Dsns) -> PlanOutcome {
+    async fn apply_decided(&self, plan: &Plan, dsns: &Dsns) -> PlanOutcome {
         let names = enabled_subscriptions(&plan.actions);
-        let acting = act::act(&self.node, &plan.actions, dsns);
+        let acting = act::perform_actions(&self.node, &plan.actions, dsns);
         if names.is_empty() {
             return acting.await;
         }
@@ -311,7 +312,10 @@ impl Reconciler {
         Observation {
             now,
             lifecycle,
-            dsns: roster.as_ref().map(|r| dsns(node, r)).unwrap_or_default(),
+            dsns: roster
+                .as_ref()
+                .map(|r| member_dsns(node, r))
+                .unwrap_or_default(),
             catalogs: node.cluster.catalogs(&catalogs, &self.catalog),
             observed: Observed {
                 postgres,
@@ -319,7 +323,7 @@ impl Reconciler {
                 wal_disk: wal_disk(node),
                 peers: node.cluster.reach(now.mono),
                 exports: join::list_exports(node),
-                clock: clock::view(&node.for_clock),
+                clock: clock::current_view(&node.for_clock),
                 stuck: apply_failures(node, roster.as_ref()),
                 settled: *node.for_rows.rows.settled(),
             },
@@ -377,7 +381,7 @@ impl Reconciler {
     ) {
         let node = &self.node;
         self.publisher.generation = node.identity.generation();
-        let seen = PublishedFacts {
+        let facts = PublishedFacts {
             now: observation.now,
             endpoints: node.endpoints(),
             backup: node.for_backup.backups.word.borrow().clone(),
@@ -388,7 +392,7 @@ impl Reconciler {
             findings: shared::to_send(report),
         };
         let inputs = observation.inputs(node, &self.memory);
-        let Some(update) = reconcile::record_update(&self.publisher, &inputs, seen) else {
+        let Some(update) = reconcile::record_update(&self.publisher, &inputs, facts) else {
             return;
         };
         match next_version(node, update.version_floor) {
@@ -429,7 +433,7 @@ impl Reconciler {
             around.since = observation.now.wall;
             let from = self.state.map_or("started", NodeState::label);
             let text = format!("{from} -> {}", state.label());
-            node.event(EventKind::StateChanged, text);
+            node.record_event(EventKind::StateChanged, text);
             self.state = Some(state);
         }
         for failure in self.upgrade_failure.iter().chain(&self.last_failure) {
@@ -437,7 +441,7 @@ impl Reconciler {
                 .findings
                 .push(super::status::failure_finding(failure));
         }
-        let mut report = report(&inputs, plan, around);
+        let mut report = build_report(&inputs, plan, around);
         if node.settings.paths.is_container() {
             crate::container::remedies::translate_report(&mut report);
         }
@@ -455,7 +459,7 @@ async fn prepare_settings(node: &AgentState) {
         warn!("the server module can't be installed: {error:#}");
     }
     let _alone = node.config.writing.lock().await;
-    match blocking(node, needed_now).await {
+    match run_blocking(node, needed_now).await {
         Ok(needed) => node.postgres.observer.compare_settings_with(needed).await,
         Err(error) => warn!("the settings can't be checked: {error:#}"),
     }
@@ -535,13 +539,13 @@ fn ready_digests(roster: &Roster, me: NodeId) -> BTreeMap<NodeId, u64> {
 }
 
 /// How each member's server is reached from here, by its newest record; and the local one.
-fn dsns(node: &AgentState, roster: &Roster) -> Dsns {
+fn member_dsns(node: &AgentState, roster: &Roster) -> Dsns {
     let others = roster
         .records
         .values()
         .filter(|record| record.node != node.id());
     let remote = others.filter_map(|record| {
-        let dsn = dsn(node, record.node, record.endpoints.postgres);
+        let dsn = member_dsn(node, record.node, record.endpoints.postgres);
         dsn.inspect_err(|error| warn!("{} can't be subscribed to: {error}", record.name))
             .ok()
             .map(|dsn| (record.node, dsn))

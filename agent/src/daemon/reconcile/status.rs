@@ -6,9 +6,9 @@ use crate::daemon::rows::keyless;
 use crate::daemon::state::context::DaemonContext;
 use crate::daemon::state::formation::RestoreProgress;
 use crate::daemon::{join, schema};
-use pgaa_core::conflicts::undecided::Undecided;
+use pgaa_core::conflicts::undecided::UndecidedConflict;
 use pgaa_core::founding::FoundingStage;
-use pgaa_core::guard::in_words;
+use pgaa_core::guard::format_size;
 use pgaa_core::ids::NodeId;
 use pgaa_core::lifecycle::Stage;
 use pgaa_core::report::StatusInputs;
@@ -16,14 +16,14 @@ use pgaa_core::state::NodeState;
 use pgaa_core::status::{
     AnsweredBy, Finding, FindingCode, FoundingReport, Health, HomeReport, StatusReport, WaitingOn,
 };
-use pgaa_core::text::counted;
+use pgaa_core::text::count_noun;
 use pgaa_core::time::{Now, Wall};
 
 /// Collects it.
 #[must_use]
 pub fn status_inputs(node: &DaemonContext, now: Now, since: Wall) -> StatusInputs {
     let member = node.cluster.with_roster(|_| ()).is_some();
-    let mut founding = (!member).then(|| founding(node, now, since));
+    let mut founding = (!member).then(|| founding_report(node, now, since));
     let mut founding_waiting = match (member, node.endpoints()) {
         (true, _) => Vec::new(),
         (false, Some(_)) => node.for_cluster.formation.founding().waiting_on(now.mono),
@@ -37,11 +37,11 @@ pub fn status_inputs(node: &DaemonContext, now: Now, since: Wall) -> StatusInput
     let problem = problem.map(|problem| WaitingOn::new("founding", problem));
     founding_waiting.extend(problem.filter(|_| !member));
     if let (
-        Some((_, NodeState::Forming | NodeState::Discovering, because)),
+        Some((_, NodeState::Forming | NodeState::Discovering, reason)),
         Some((headline, waiting)),
     ) = (&mut founding, founding_obstacle(node))
     {
-        headline.clone_into(because);
+        headline.clone_into(reason);
         founding_waiting.retain(|it| it.kind == "address");
         founding_waiting.push(waiting);
     }
@@ -64,7 +64,7 @@ pub fn status_inputs(node: &DaemonContext, now: Now, since: Wall) -> StatusInput
             .map(|e| e.not_after),
         founding,
         founding_waiting,
-        findings: findings(node),
+        findings: collect_findings(node),
         rows: node.for_rows.rows.view().clone(),
         progress: join::current_progress(&node.for_join),
         proofs: node.for_backup.backups.proofs().clone(),
@@ -100,10 +100,14 @@ fn founding_obstacle(node: &DaemonContext) -> Option<(&'static str, WaitingOn)> 
     Some((headline, WaitingOn::new("restore", text)))
 }
 
-fn founding(node: &DaemonContext, now: Now, since: Wall) -> (FoundingReport, NodeState, String) {
+fn founding_report(
+    node: &DaemonContext,
+    now: Now,
+    since: Wall,
+) -> (FoundingReport, NodeState, String) {
     let machine = node.for_cluster.formation.founding();
     let mut promised_to = None;
-    let (state, because) = match machine.stage(now.mono) {
+    let (state, cause) = match machine.stage(now.mono) {
         FoundingStage::Discovering => (NodeState::Discovering, "looking for peers".to_owned()),
         FoundingStage::Forming => (
             NodeState::Forming,
@@ -137,10 +141,10 @@ fn founding(node: &DaemonContext, now: Now, since: Wall) -> (FoundingReport, Nod
         since,
         promised_to,
     };
-    (report, state, because)
+    (report, state, cause)
 }
 
-fn findings(node: &DaemonContext) -> Vec<Finding> {
+fn collect_findings(node: &DaemonContext) -> Vec<Finding> {
     let mut findings = Vec::new();
     // A node that has left is refused by all members, as it should be.
     let left = node.cluster.lifecycle().stage == Stage::Left;
@@ -166,9 +170,9 @@ fn findings(node: &DaemonContext) -> Vec<Finding> {
     }
     findings.extend(refused_token(node));
     findings.extend(crate::daemon::cluster::gossip::blocked_finding(node));
-    findings.extend(crate::daemon::config::findings(node));
+    findings.extend(crate::daemon::config::config_findings(node));
     findings.extend(long_lived_token(node));
-    findings.extend(unproven(node));
+    findings.extend(unproven_backups_finding(node));
     findings.extend(node.for_failover.failover.refusal().map(|it| it.finding()));
     findings.extend(node.for_failover.failover.flow().1.clone());
     findings.extend(lease::lease_findings(&node.for_failover));
@@ -204,7 +208,7 @@ fn rows_findings(node: &DaemonContext) -> Vec<Finding> {
     findings.extend(view.missing.iter().map(|(table, count)| {
         let text = format!(
             "{table} lacks {} until a repair has finished",
-            counted(*count, "row", "rows")
+            count_noun(*count, "row", "rows")
         );
         finding(
             FindingCode::RowsMissing,
@@ -215,7 +219,7 @@ fn rows_findings(node: &DaemonContext) -> Vec<Finding> {
     if let Some(why) = view.blocked_by() {
         let text = format!(
             "{} to be compared with the other nodes: {why}",
-            counted(view.waiting, "row or table waits", "rows or tables wait")
+            count_noun(view.waiting, "row or table waits", "rows or tables wait")
         );
         findings.push(finding(
             FindingCode::RowsUnchecked,
@@ -253,7 +257,7 @@ fn rows_findings(node: &DaemonContext) -> Vec<Finding> {
 }
 
 /// The last attempt to prove the backups has failed.
-fn unproven(node: &DaemonContext) -> Option<Finding> {
+fn unproven_backups_finding(node: &DaemonContext) -> Option<Finding> {
     let proofs = node.for_backup.backups.proofs();
     let (_, why) = proofs.as_ref()?.failed.as_ref()?;
     Some(Finding {
@@ -271,11 +275,11 @@ fn stuck_edges(node: &DaemonContext) -> Vec<Finding> {
         return Vec::new();
     };
     let facts = node.server.last_facts();
-    let applied = |other| providers::applied(facts.as_deref()?, &roster, other);
+    let applied = |other| providers::applied_position(facts.as_deref()?, &roster, other);
     let held = |other: NodeId| {
         let wal = roster.records.get(&other)?.wal;
         let held = wal.0.checked_sub(applied(other)?.0)?;
-        Some(in_words(held))
+        Some(format_size(held))
     };
     let names = |other| roster.name_of(other);
     stuck.findings(
@@ -292,7 +296,7 @@ fn undecided_conflicts(node: &DaemonContext) -> Vec<Finding> {
     let Some(roster) = node.cluster.roster().filter(|_| !undecided.is_empty()) else {
         return Vec::new();
     };
-    let finding = |one: &Undecided| one.finding(&roster.name_of(one.provider));
+    let finding = |one: &UndecidedConflict| one.finding(&roster.name_of(one.provider));
     undecided.iter().map(finding).collect()
 }
 

@@ -29,7 +29,7 @@ pub fn has_module(facts: &PostgresFacts) -> bool {
 }
 
 /// Brings the schema to this agent's version, and the lines in pg_hba.conf to its settings.
-pub async fn migrate(node: &DaemonContext) -> anyhow::Result<()> {
+pub async fn migrate_schema(node: &DaemonContext) -> anyhow::Result<()> {
     node.postgres.setup.prepare(node.id()).await?;
     if node.store.format()? != postgres::newest_migration() {
         node.store.set_format(postgres::newest_migration())?;
@@ -45,16 +45,16 @@ pub async fn migrate(node: &DaemonContext) -> anyhow::Result<()> {
 }
 
 /// Begins to replicate schema changes and roles: all members are upgraded.
-pub async fn finish(node: &DaemonContext) -> anyhow::Result<()> {
+pub async fn finish_upgrade(node: &DaemonContext) -> anyhow::Result<()> {
     let keyless = node.postgres.setup.finish_upgrade().await?;
     let text = "all members are upgraded: run each schema change on one node from now on";
-    node.event(EventKind::UpgradeFinished, text);
+    node.record_event(EventKind::UpgradeFinished, text);
     if !keyless.is_empty() {
         let text = format!(
             "these tables have no primary key, and their rows from before the upgrade stay on this node alone: {}",
             keyless.join(", ")
         );
-        node.event(EventKind::RowsNotSent, text);
+        node.record_event(EventKind::RowsNotSent, text);
     }
     Ok(())
 }

@@ -70,7 +70,7 @@ impl<'a> Checkpointer<'a> {
         nodes: Vec<NodeId>,
     ) -> Checkpointer<'a> {
         let checkpoint = VerifyCheckpoint {
-            wish: request,
+            request,
             nodes,
             finished: Vec::new(),
             begun: BTreeMap::new(),

@@ -53,7 +53,7 @@ pub async fn find_orphans(
         let text = format!(
             "a comparison of all nodes found rows that violate {keys} foreign keys: pgaa-agent verify"
         );
-        participants.node().event(EventKind::Orphans, text);
+        participants.node().record_event(EventKind::Orphans, text);
     }
     report
 }

@@ -4,19 +4,19 @@ use crate::daemon::state::context::RowsContext;
 use crate::events::EventKind;
 use crate::postgres::SqlError;
 use pgaa_core::status::{Finding, FindingCode, Health};
-use pgaa_core::text::counted;
+use pgaa_core::text::count_noun;
 
 /// Tells of those behind the last ones. What was there before the agent started is no news.
 pub async fn report_new(node: &RowsContext, last: &mut Option<i64>) -> Result<(), SqlError> {
     let (tables, newest) = node.postgres.ddl.rows_taken_away(last.unwrap_or(0)).await?;
     let news = last.replace(newest).is_some();
     for (table, count) in tables.into_iter().filter(|(_, count)| news && *count > 0) {
-        let rows = counted(count, "row", "rows");
+        let rows = count_noun(count, "row", "rows");
         let text = format!(
             "{rows} of {table}, written during a schema change of another node, had to be altered or \
              removed to fit it: select * from pgaa.repairs"
         );
-        node.event(EventKind::RowsSetAside, text);
+        node.record_event(EventKind::RowsSetAside, text);
     }
     let waiting = node.postgres.ddl.rows_kept_aside().await?;
     node.rows.set_rows_aside(waiting);

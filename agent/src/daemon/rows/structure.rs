@@ -48,7 +48,9 @@ pub async fn compare_for_operator(
         let text = format!(
             "a comparison of all nodes found {count} differences in the schema: pgaa-agent verify"
         );
-        participants.node().event(EventKind::StructureDiffers, text);
+        participants
+            .node()
+            .record_event(EventKind::StructureDiffers, text);
     }
     report
 }

@@ -13,7 +13,7 @@ use crate::postgres::{Flush, LARGE_OBJECTS, QueuedRow};
 use futures_util::future::join_all;
 use log::warn;
 use pgaa_core::status::SCHEMA_VERSION;
-use pgaa_core::text::counted;
+use pgaa_core::text::count_noun;
 use pgaa_core::verify::{
     ComparisonFailure, ComparisonProgress, ComparisonReport, ComparisonRequest, ComparisonResult,
     ComparisonUpdate, RepairMode, TableOutcome, TableReport, UncomparedReport, verify_table,
@@ -58,7 +58,7 @@ pub async fn answer_request(
             CompareAnswer::Rows(sql.rows.hashed_keys(table, &keys).await?)
         }
         TableCompareRequest::Beat => {
-            let number = node.beat(Flush::Now).await?;
+            let number = node.write_heartbeat(Flush::Now).await?;
             sql.rows.note_fence();
             CompareAnswer::Beat(number)
         }
@@ -146,7 +146,7 @@ async fn compare_all(
     let (mut participants, mut left_out) = Participants::gather(node);
     let request = before
         .as_ref()
-        .map_or(request, |before| before.wish.clone());
+        .map_or(request, |before| before.request.clone());
     if let Some(name) = &request.from {
         participants.choose_source(name);
     }
@@ -194,9 +194,9 @@ async fn compare_all(
     };
     if report.finding() == ComparisonResult::Different && request.repair_mode != RepairMode::On {
         let rows: usize = report.tables.iter().map(|t| t.different.len()).sum();
-        let rows = counted(rows, "row that differs", "rows that differ");
+        let rows = count_noun(rows, "row that differs", "rows that differ");
         let text = format!("a comparison of all nodes found {rows}: pgaa-agent verify");
-        node.event(EventKind::RowsDiffer, text);
+        node.record_event(EventKind::RowsDiffer, text);
     }
     // Whoever asked has gone: the event stays.
     let _ = news.send(ComparisonUpdate::Report(Box::new(report))).await;

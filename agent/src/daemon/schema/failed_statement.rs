@@ -1,7 +1,7 @@
 //! The way out when a statement of another node can't run here: this node is copied from its author.
 //! See `docs/design/schema-order.md`.
 
-use crate::daemon::local::providers::provider;
+use crate::daemon::local::providers::provider_server;
 use crate::daemon::rows::set_aside;
 use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::context::SchemaContext;
@@ -38,7 +38,7 @@ pub async fn start_resync(node: &SchemaContext) -> Result<Option<String>> {
         roster.records.contains_key(&author),
         "the statement that fails here is from {name}, which is no longer a member: correct the cause"
     );
-    let server = provider(node, author)?;
+    let server = provider_server(node, author)?;
     if let Some(collation) = node.postgres.ddl.missing_collation(&server).await? {
         anyhow::bail!(
             "{name} can't be copied, because this server lacks the collation {collation}: install its locale, restart \
@@ -48,7 +48,7 @@ pub async fn start_resync(node: &SchemaContext) -> Result<Option<String>> {
     node.cluster
         .update_lifecycle(|lifecycle| lifecycle.copy_from = Some(author))?;
     let text = format!("the operator replaces the data of this node by that of {name}");
-    node.event(EventKind::Reinitialising, text);
+    node.record_event(EventKind::Reinitialising, text);
     Ok(Some(name))
 }
 
@@ -68,7 +68,7 @@ pub async fn keep_discarded(node: &SchemaContext) -> Result<()> {
     let kept = node
         .postgres
         .ddl
-        .keep_discarded(&provider(node, author)?)
+        .keep_discarded(&provider_server(node, author)?)
         .await;
     kept.context("the changes that the source has discarded can't be kept")
 }

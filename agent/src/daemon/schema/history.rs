@@ -1,7 +1,7 @@
 //! The schema changes of all nodes, and what a schema has that can't be replicated well, for people.
 
 use crate::control::ActOutcome;
-use crate::daemon::local::providers::provider;
+use crate::daemon::local::providers::provider_server;
 use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::context::SchemaContext;
 use crate::postgres::PastChange;
@@ -65,7 +65,7 @@ fn member_name(node: &AgentState, of: NodeId) -> String {
 
 async fn request_others(node: &AgentState) -> NewestChanges {
     let call = |(member, _)| async move {
-        let asked = async { provider(node, member)?.schema_progress().await };
+        let asked = async { provider_server(node, member)?.schema_progress().await };
         let answer = timeout(ANSWER_MAX, asked).await;
         (member_name(node, member), answer.ok().and_then(Result::ok))
     };

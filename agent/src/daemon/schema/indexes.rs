@@ -21,7 +21,7 @@ pub(super) async fn run(node: &SchemaContext) {
     let (mut runner, mut pause, mut retry_at) =
         (JOB.runner(node), AFTER_FAILURE, node.clocks.mono());
     loop {
-        runner.due().await;
+        runner.await_due().await;
         let dropped = drop_abandoned(node).await;
         // New indexes don't wait for those that have failed.
         let retries = node.clocks.mono() >= retry_at;
@@ -43,7 +43,7 @@ async fn drop_abandoned(node: &SchemaContext) -> Result<(), SqlError> {
             "a CREATE INDEX CONCURRENTLY has failed and left an invalid unique index, which could refuse \
              other nodes' rows: {statement}"
         );
-        node.event(EventKind::IndexDropped, text);
+        node.record_event(EventKind::IndexDropped, text);
     }
     Ok(())
 }
@@ -69,7 +69,7 @@ fn report_problems(node: &SchemaContext, problems: Vec<String>) {
         .replace_index_work(IndexWork { problems, progress });
     let now = node.schema.index_work().problems.clone();
     for problem in now.iter().filter(|one| !before.problems.contains(one)) {
-        node.event(EventKind::StatementFailed, in_words(problem));
+        node.record_event(EventKind::StatementFailed, in_words(problem));
     }
 }
 

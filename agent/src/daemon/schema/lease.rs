@@ -290,7 +290,7 @@ impl<'a> LeaseKeeper<'a> {
                 if lost {
                     let text = "the schema lease ran out, because too few members answered: the \
                                 transactions that changed the schema were ended";
-                    node.event(EventKind::SchemaLeaseLost, text);
+                    node.record_event(EventKind::SchemaLeaseLost, text);
                 }
             }
         }

@@ -6,7 +6,7 @@ use crate::events::EventKind;
 use crate::postgres::ddl::lock_holders::LockHolder;
 use anyhow::Result;
 use log::warn;
-use pgaa_core::conflicts::stuck::{Stuck, StuckEdges};
+use pgaa_core::conflicts::stuck::{StuckEdge, StuckEdges};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -45,7 +45,11 @@ async fn check_lock_holders(node: &SchemaContext) -> Result<()> {
     Ok(())
 }
 
-async fn end_holders(node: &SchemaContext, edge: &Stuck, holders: &[&LockHolder]) -> Result<()> {
+async fn end_holders(
+    node: &SchemaContext,
+    edge: &StuckEdge,
+    holders: &[&LockHolder],
+) -> Result<()> {
     let Some(limit) = node.settings.schema_wait else {
         return Ok(());
     };
@@ -61,7 +65,7 @@ async fn end_holders(node: &SchemaContext, edge: &Stuck, holders: &[&LockHolder]
             limit.as_secs(),
             holder.in_words()
         );
-        node.event(EventKind::TransactionEnded, text);
+        node.record_event(EventKind::TransactionEnded, text);
     }
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! Keeps the schema changes in one order when an author is cut off: waits for its last ones, and compares
 //! the schema where changes were run in another order. `pgaa_core::schema::order` decides.
 
-use crate::daemon::local::providers::provider;
+use crate::daemon::local::providers::provider_server;
 use crate::daemon::rows::participants::Participants;
 use crate::daemon::rows::structure;
 use crate::daemon::state::agent::AgentState;
@@ -90,7 +90,7 @@ pub(super) async fn run(node: &Arc<SchemaContext>) {
     let (mut runner, mut checked, mut difference) =
         (JOB.runner(node), None, SchemaDifference::default());
     loop {
-        runner.due().await;
+        runner.await_due().await;
         let own = node.server.last_facts().map(|facts| facts.schema_changes);
         let outcome = match own == checked {
             true => Ok(true),
@@ -124,7 +124,7 @@ async fn check_reordered(
     let columns = node
         .postgres
         .ddl
-        .has_columns_like(&provider(node, other)?)
+        .has_columns_like(&provider_server(node, other)?)
         .await?;
     let equal = columns.context("indexes are being created")?
         && structure::is_like(&Participants::gather(&node.for_rows).0, other)

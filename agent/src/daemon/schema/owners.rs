@@ -1,6 +1,6 @@
 //! `REASSIGN OWNED` gives objects other owners on one node. Tells the others, and asks them.
 
-use crate::daemon::local::providers::provider;
+use crate::daemon::local::providers::provider_server;
 use crate::daemon::state::context::SchemaContext;
 use crate::daemon::state::periodic::Job;
 use std::time::Duration;
@@ -28,7 +28,7 @@ async fn exchange_owners(node: &SchemaContext) -> anyhow::Result<()> {
 /// gone.
 async fn take_what_is_left_behind(node: &SchemaContext) -> anyhow::Result<()> {
     for (role, dropped_by) in node.postgres.ddl.owners_left_behind().await? {
-        let source = provider(node, dropped_by)?;
+        let source = provider_server(node, dropped_by)?;
         node.postgres.ddl.take_owners(&source, &role).await?;
     }
     Ok(())

@@ -8,7 +8,7 @@ use crate::postgres::SequenceCheck;
 use pgaa_core::observed::SequenceFacts;
 use pgaa_core::status::{Finding, FindingCode, Health};
 use pgaa_core::time::Mono;
-use pgaa_core::unreplicated::named;
+use pgaa_core::unreplicated::abbreviate_names;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ pub(super) async fn run(node: &SchemaContext) {
     // These have no range left, which `status` reports.
     let mut exhausted = BTreeSet::new();
     loop {
-        runner.due().await;
+        runner.await_due().await;
         let is_idle = *node.server.watch_idle().borrow();
         let mut outcome = checks.run_if_due(node, is_idle).await;
         let mut names = nearly_exhausted(node);
@@ -41,7 +41,7 @@ pub(super) async fn run(node: &SchemaContext) {
                     let text = format!(
                         "this node has used most of its values of the sequence {name}, and continues with another range"
                     );
-                    node.event(EventKind::SequenceRange, text);
+                    node.record_event(EventKind::SequenceRange, text);
                 }
                 Ok(false) => drop(exhausted.insert(name)),
                 Err(error) => outcome = Err(anyhow::Error::new(error).context(name)),
@@ -91,7 +91,7 @@ pub(super) fn overlap_finding(node: &SchemaContext) -> Option<Finding> {
         code: FindingCode::PlainSequence.into(),
         text: format!(
             "two nodes give the same values of {}",
-            named(&names, names.len() as u64, NAMED_MAX)
+            abbreviate_names(&names, names.len() as u64, NAMED_MAX)
         ),
         command: "pgaa-agent sequences fix".to_owned(),
     })

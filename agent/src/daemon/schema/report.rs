@@ -41,7 +41,7 @@ pub fn allow_without(node: &SchemaContext, wanted: &str) -> anyhow::Result<ActOu
         "for ten minutes this node can change the schema without {name}. Make sure that no one does the \
          same there"
     );
-    node.event(EventKind::SchemaWithout, text.clone());
+    node.record_event(EventKind::SchemaWithout, text.clone());
     let left = missing_majority(node).map(|obstacle| in_words(&obstacle, &roster));
     let left = left.map_or_else(String::new, |left| format!("\nNot enough yet: {left}"));
     Ok(ActOutcome::done(format!("{text}.{left}")))

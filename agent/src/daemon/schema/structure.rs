@@ -2,7 +2,7 @@
 //!
 //! One node compares all that answer. The others show its finding as a member's problem.
 
-use crate::daemon::local::providers::provider;
+use crate::daemon::local::providers::provider_server;
 use crate::daemon::rows::participants::Participants;
 use crate::daemon::rows::structure;
 use crate::daemon::state::context::SchemaContext;
@@ -40,7 +40,7 @@ pub(super) async fn run(node: &Arc<SchemaContext>) {
     let (mut previous, mut equal) = (None, None);
     let mut difference = SchemaDifference::default();
     loop {
-        runner.due().await;
+        runner.await_due().await;
         let current = settled_members(node);
         let is_steady = std::mem::replace(&mut previous, current.clone()) == current;
         let Some(current) = current.filter(|now| is_steady && equal.as_ref() != Some(now)) else {
@@ -108,7 +108,7 @@ async fn compare_members(node: &SchemaContext, settled: &Settled) -> Result<Opti
         return Ok(None);
     }
     for (other, _) in settled.nodes.iter().filter(|(id, _)| *id != node.id()) {
-        let server = provider(node, *other)?;
+        let server = provider_server(node, *other)?;
         let columns = node.postgres.ddl.has_columns_like(&server).await?;
         columns.context("indexes are being built")?;
     }

@@ -43,7 +43,7 @@ async fn restore_own_objects(node: &SchemaContext) -> Result<(), SqlError> {
             "triggers or indexes of pgaa were missing or disabled, and are restored: {}. pgaa-agent verify shows whether nodes differ",
             restored.join(", ")
         );
-        node.event(EventKind::ObjectsRestored, text);
+        node.record_event(EventKind::ObjectsRestored, text);
     }
     Ok(())
 }
@@ -51,7 +51,7 @@ async fn restore_own_objects(node: &SchemaContext) -> Result<(), SqlError> {
 pub(super) async fn run(node: &SchemaContext) {
     let (mut runner, mut clean) = (JOB.runner(node), None);
     loop {
-        runner.due().await;
+        runner.await_due().await;
         let audited = audit_triggers(node, clean).await;
         clean = audited.as_ref().copied().unwrap_or_default();
         runner.finish(audited.map(drop).map_err(Into::into));
@@ -81,5 +81,5 @@ async fn audit_triggers(
     followed.and(restored)?;
     Ok(changes
         .filter(|_| were_right)
-        .zip(Some(now.plus(sweep::period(SWEEP, tables)))))
+        .zip(Some(now.plus(sweep::sweep_period(SWEEP, tables)))))
 }

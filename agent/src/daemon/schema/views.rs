@@ -29,7 +29,7 @@ async fn refresh_due(node: &SchemaContext) -> Result<(), SqlError> {
     let before = node.schema.replace_stale_views(problems.clone());
     for (view, why) in problems {
         if !before.contains_key(&view) {
-            node.event(EventKind::RefreshFailed, in_words(&view, &why));
+            node.record_event(EventKind::RefreshFailed, in_words(&view, &why));
         }
     }
     Ok(())

@@ -74,12 +74,12 @@ impl AgentState {
             let own = roster.records.get(&self.id());
             own.map(|record| record.heartbeat)
         });
-        let floor = beats::floor(series).max(seen.flatten().unwrap_or(0));
+        let floor = beats::series_floor(series).max(seen.flatten().unwrap_or(0));
         (series > 0).then_some(floor)
     }
 
     /// Writes a heartbeat and returns its number.
-    pub async fn beat(&self, flush: Flush) -> anyhow::Result<u64> {
+    pub async fn write_heartbeat(&self, flush: Flush) -> anyhow::Result<u64> {
         let epoch = self
             .server
             .summary()
@@ -91,7 +91,7 @@ impl AgentState {
         Ok(self
             .postgres
             .replication
-            .beat(self.id(), epoch, floor, flush)
+            .write_heartbeat(self.id(), epoch, floor, flush)
             .await?)
     }
 
@@ -114,7 +114,7 @@ impl AgentState {
     }
 
     /// Records an event with its usual severity.
-    pub fn event(&self, kind: EventKind, text: impl Into<String>) {
+    pub fn record_event(&self, kind: EventKind, text: impl Into<String>) {
         self.event_with(kind.severity(), kind, text);
     }
 

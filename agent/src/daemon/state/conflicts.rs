@@ -1,10 +1,10 @@
 //! Conflicts, and streams that are stuck.
 
 use parking_lot::Mutex;
-use pgaa_core::conflicts::Failure;
+use pgaa_core::conflicts::WorkerFailure;
 use pgaa_core::conflicts::report::ConflictsReport;
 use pgaa_core::conflicts::stuck::StuckEdges;
-use pgaa_core::conflicts::undecided::Undecided;
+use pgaa_core::conflicts::undecided::UndecidedConflict;
 use std::collections::BTreeMap;
 use tokio::sync::futures::Notified;
 use tokio::sync::watch::Ref;
@@ -13,7 +13,7 @@ use tokio::sync::{Notify, watch};
 #[derive(Default)]
 pub struct ConflictState {
     report: watch::Sender<ConflictsReport>,
-    undecided: watch::Sender<Vec<Undecided>>,
+    undecided: watch::Sender<Vec<UndecidedConflict>>,
     stuck: watch::Sender<StuckEdges>,
     /// By subscription: the last error with which its worker ended outside of a transaction.
     errors: Mutex<BTreeMap<u32, String>>,
@@ -32,11 +32,14 @@ impl ConflictState {
     }
 
     /// Conflicts that a person decides.
-    pub fn undecided(&self) -> Ref<'_, Vec<Undecided>> {
+    pub fn undecided(&self) -> Ref<'_, Vec<UndecidedConflict>> {
         self.undecided.borrow()
     }
 
-    pub fn update_undecided(&self, update: impl FnOnce(&mut Vec<Undecided>) -> bool) -> bool {
+    pub fn update_undecided(
+        &self,
+        update: impl FnOnce(&mut Vec<UndecidedConflict>) -> bool,
+    ) -> bool {
         self.undecided.send_if_modified(update)
     }
 
@@ -61,7 +64,7 @@ impl ConflictState {
         self.stuck.send_if_modified(update)
     }
 
-    pub fn note_error(&self, failure: &Failure) {
+    pub fn note_error(&self, failure: &WorkerFailure) {
         // pglogical quotes the whole command, with all its options, before the sender's error.
         let error = failure
             .message

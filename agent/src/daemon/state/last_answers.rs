@@ -19,10 +19,10 @@ impl LastAnswers {
         recent.map(|(node, _)| *node).collect()
     }
 
-    pub fn note(&self, node: NodeId, asked_at: Mono) {
+    pub fn note(&self, node: NodeId, sent_at: Mono) {
         let mut answers = self.0.lock();
-        let latest = answers.entry(node).or_insert(asked_at);
-        *latest = asked_at.max(*latest);
+        let latest = answers.entry(node).or_insert(sent_at);
+        *latest = sent_at.max(*latest);
     }
 }
 

@@ -60,10 +60,13 @@ impl MemberVotes {
     pub fn answer(
         &self,
         node: &ClusterContext,
-        ask: &VoteRequest,
+        request: &VoteRequest,
         keys: Option<SentKeys>,
     ) -> Result<MemberVerdict, Refusal> {
-        let wanted = ask.change.as_ref().and_then(|change| change.keys.as_ref());
+        let wanted = request
+            .change
+            .as_ref()
+            .and_then(|change| change.keys.as_ref());
         let store = |error: KeySetError| Refusal::new("store", &error.to_string());
         if let Some(wanted) = wanted
             && !store_sent_keys(&node.settings.paths.state_dir, wanted, keys).map_err(store)?
@@ -78,10 +81,10 @@ impl MemberVotes {
         let around = MemberVoterContext {
             me: node.id(),
             roster: &roster,
-            members: &members(node, &roster),
+            members: &voting_members(node, &roster),
             able: node.cluster.lifecycle().quarantined.is_none(),
         };
-        let (verdict, vote) = kept.answer(ask, &around);
+        let (verdict, vote) = kept.answer(request, &around);
         if vote != *kept {
             let stored = durable::write_json(&self.path, &vote);
             stored.map_err(|error| Refusal::new("store", &error.to_string()))?;
@@ -90,12 +93,12 @@ impl MemberVotes {
         Ok(verdict)
     }
 
-    /// Stores that a node has joined, by `store`. The node knows the lineage up to `told`. Whatever this member
+    /// Stores that a node has joined, by `store`. The node knows the lineage up to `known_link`. Whatever this member
     /// accepts afterwards counts it.
-    fn count(
+    fn confirm_join(
         &self,
         node: &ClusterContext,
-        told: Option<LineageId>,
+        known_link: Option<LineageId>,
         store: impl FnOnce() -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
         let kept = self.lock();
@@ -103,7 +106,7 @@ impl MemberVotes {
             .cluster
             .roster()
             .context("this node is in no cluster")?;
-        if !kept.confirms_join(&roster, told) {
+        if !kept.confirms_join(&roster, known_link) {
             return Err(UndecidedChange.into());
         }
         store()
@@ -130,7 +133,7 @@ fn store_sent_keys(
 
 /// The members that vote, as far as this node knows: also those whose join it has confirmed.
 #[must_use]
-pub fn members(node: &ClusterContext, roster: &Roster) -> BTreeSet<NodeId> {
+pub fn voting_members(node: &ClusterContext, roster: &Roster) -> BTreeSet<NodeId> {
     let (_, confirmed) = node.join_lease.holder_and_committed();
     let all = roster.everyone();
     let confirmed = confirmed.into_iter().filter(|joiner| all.contains(joiner));
@@ -150,8 +153,8 @@ pub async fn confirm_join(
         .cluster
         .roster()
         .context("this node is in no cluster")?;
-    let told = roster.lineage.last().copied();
-    if told.is_some() {
+    let known_link = roster.lineage.last().copied();
+    if known_link.is_some() {
         let record = roster.record(joiner);
         let address = record.context("its record is missing")?.endpoints.grpc;
         let mut offer = roster.clone();
@@ -160,5 +163,5 @@ pub async fn confirm_join(
         let exchanged = node.peers.exchange(joiner, address, versions, offer).await;
         exchanged.map_err(|_| UndecidedChange)?;
     }
-    node.member_votes.count(node, told, store)
+    node.member_votes.confirm_join(node, known_link, store)
 }

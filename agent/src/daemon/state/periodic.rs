@@ -67,7 +67,7 @@ impl Job {
     ) {
         let mut runner = self.runner(node);
         loop {
-            runner.due().await;
+            runner.await_due().await;
             runner.finish(work().await);
         }
     }
@@ -80,7 +80,7 @@ impl Job {
     ) {
         let mut runner = self.runner(node);
         loop {
-            runner.due().await;
+            runner.await_due().await;
             let outcome = work().await;
             let pause = outcome.as_ref().copied().unwrap_or_default();
             runner.finish(outcome.map(drop));
@@ -88,7 +88,7 @@ impl Job {
         }
     }
 
-    /// For a job with state: alternate [`Runner::due`] and [`Runner::finish`].
+    /// For a job with state: alternate [`Runner::await_due`] and [`Runner::finish`].
     pub fn runner(self, node: &AgentState) -> Runner<'_> {
         Runner {
             job: self,
@@ -109,7 +109,7 @@ pub struct Runner<'a> {
 
 impl Runner<'_> {
     /// Waits for the next run. The first is due as soon as the database is migrated and the stage is right.
-    pub async fn due(&mut self) {
+    pub async fn await_due(&mut self) {
         let Runner { job, node, .. } = *self;
         match (std::mem::replace(&mut self.has_run, true), job.polls) {
             (false, _) => {}

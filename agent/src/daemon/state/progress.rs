@@ -25,7 +25,8 @@ pub type BackgroundCheckpoints = BTreeMap<String, TableProgress>;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct VerifyCheckpoint {
     /// What was wished.
-    pub wish: ComparisonRequest,
+    #[serde(rename = "wish")]
+    pub request: ComparisonRequest,
     /// Who is compared, in the order of the reports' letters.
     pub nodes: Vec<NodeId>,
     /// Tables that were compared.

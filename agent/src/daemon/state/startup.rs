@@ -19,7 +19,7 @@ use pgaa_core::memory::Memory;
 use pgaa_core::observed::{Fact, Observed};
 use pgaa_core::plan::{Inputs, Plan};
 use pgaa_core::record::Endpoints;
-use pgaa_core::report::{StatusInputs, report};
+use pgaa_core::report::{StatusInputs, build_report};
 use pgaa_core::rows::RowsView;
 use pgaa_core::status::{AnsweredBy, HomeReport, StatusReport};
 use pgaa_core::time::Now;
@@ -178,5 +178,5 @@ pub(super) fn first_report(
         durability: None,
         flow: pgaa_core::flow::FlowReport::default(),
     };
-    report(&inputs, &Plan::default(), around)
+    build_report(&inputs, &Plan::default(), around)
 }

@@ -84,7 +84,7 @@ impl Store {
     }
 
     /// When all tables were last compared as a whole by this node's order.
-    pub fn compared(&self) -> Result<Option<Wall>, DurableError> {
+    pub fn last_compared(&self) -> Result<Option<Wall>, DurableError> {
         durable::read_json(&self.file("compared.json"))
     }
 

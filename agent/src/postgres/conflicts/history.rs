@@ -3,7 +3,7 @@
 use super::Conflicts;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{Params, SqlError, column, sql};
-use pgaa_core::conflicts::report::{Counts, Hot, ShownConflict, Suggestion};
+use pgaa_core::conflicts::report::{ConflictCounts, HotSpot, ShownConflict, Suggestion};
 use pgaa_core::ids::{Lsn, NodeId};
 use pgaa_core::time::Wall;
 use tokio_postgres::Row;
@@ -40,9 +40,9 @@ pub struct ConflictFilter {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ConflictSummary {
     /// How many.
-    pub counts: Counts,
+    pub counts: ConflictCounts,
     /// By "table", "key" and "pair", the most first.
-    pub hot: Vec<(String, Hot)>,
+    pub hot: Vec<(String, HotSpot)>,
     /// Single ones, newest first.
     pub single: Vec<ShownConflict>,
 }
@@ -73,7 +73,7 @@ impl Conflicts {
     }
 
     /// How many there were in the last hour, and in the last day.
-    pub async fn conflict_counts(&self) -> Result<(Counts, Counts), SqlError> {
+    pub async fn conflict_counts(&self) -> Result<(ConflictCounts, ConflictCounts), SqlError> {
         let sql = sql!("conflict_counts");
         let row = self.pool.pooled(Purpose::Observe).row(&sql, &[]).await?;
         Ok((
@@ -151,7 +151,7 @@ impl Conflicts {
             .await?;
         self.pool.give_back(session);
         let warm = |row: &Row| {
-            let hot = Hot {
+            let hot = HotSpot {
                 name: column(hot.name, row, 1)?,
                 conflicts: column::<i64>(hot.name, row, 2)?.unsigned_abs(),
             };
@@ -172,10 +172,10 @@ fn counts(
     what: &'static str,
     row: &Row,
     [lines, conflicts, unsure, untrusted]: [usize; 4],
-) -> Result<Counts, SqlError> {
+) -> Result<ConflictCounts, SqlError> {
     let number = |place| Ok::<_, SqlError>(column::<i64>(what, row, place)?.unsigned_abs());
     let (lines, conflicts, unsure) = (number(lines)?, number(conflicts)?, number(unsure)?);
-    Ok(Counts {
+    Ok(ConflictCounts {
         lines,
         conflicts,
         ordinary: lines.saturating_sub(conflicts).saturating_sub(unsure),

@@ -7,7 +7,7 @@ use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{SqlError, column, sql};
 use crate::postgres::rows::queue;
 use pgaa_core::clock::distrust::Period;
-use pgaa_core::conflicts::Failure;
+use pgaa_core::conflicts::WorkerFailure;
 use pgaa_core::ids::NodeId;
 use pgaa_core::rows::QueueReason;
 use serde::Serialize;
@@ -21,7 +21,7 @@ pub struct ModuleNews {
     /// Is the inbox not empty?
     pub has_entries: bool,
     /// The last errors of each worker; `None` if the module that the server has loaded records nothing.
-    pub failures: Option<Vec<Failure>>,
+    pub failures: Option<Vec<WorkerFailure>>,
 }
 
 /// What only the agent knows about the entries.
@@ -93,7 +93,7 @@ impl Conflicts {
     /// Adds a failed transaction of `author` to the history.
     pub async fn record_failure(
         &self,
-        failure: &Failure,
+        failure: &WorkerFailure,
         author: Option<&OriginOwner>,
     ) -> Result<(), SqlError> {
         let (node, name) = author.map(|it| (it.node.0, &it.name)).unzip();

@@ -5,7 +5,7 @@
 use super::Conflicts;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{SqlError, column, sql};
-use pgaa_core::conflicts::undecided::Undecided;
+use pgaa_core::conflicts::undecided::UndecidedConflict;
 use pgaa_core::rows::RowValues;
 use pgaa_core::verify::Key;
 
@@ -27,7 +27,7 @@ fn row_text(columns: &[String], values: &RowValues) -> String {
 
 impl Conflicts {
     /// The conflicts that wait, oldest first.
-    pub async fn undecided(&self) -> Result<Vec<Undecided>, SqlError> {
+    pub async fn undecided(&self) -> Result<Vec<UndecidedConflict>, SqlError> {
         let sql = sql!("undecided");
         let rows = self.pool.pooled(Purpose::Record).rows(&sql, &[]).await?;
         let one = |row| {
@@ -53,7 +53,7 @@ impl Conflicts {
     /// that is still as it was. Says whether it was written.
     pub async fn write_older_row(
         &self,
-        one: &Undecided,
+        one: &UndecidedConflict,
         older: &RowValues,
         key: &Key,
         unless_changed: bool,

@@ -8,7 +8,7 @@ use super::owner::Owner;
 use super::provision::{ProvisionError, wal_disk};
 use crate::config::Settings;
 use crate::durable;
-use pgaa_core::sizing::{Resources, SizedParameter, sized};
+use pgaa_core::sizing::{Resources, SizedParameter, sized_parameters};
 use std::fs;
 use std::num::NonZero;
 use std::path::Path;
@@ -73,7 +73,7 @@ pub(super) fn size_new_server(
             [only] => only.file == main && only.value == it.stock && BY_INITDB.contains(&it.name),
             _ => false,
         };
-        let wanted: Vec<SizedParameter> = sized(resources(&postgres.data_dir)?).into_iter().filter(is_stock).collect();
+        let wanted: Vec<SizedParameter> = sized_parameters(resources(&postgres.data_dir)?).into_iter().filter(is_stock).collect();
         let before = durable::read(&main)?.unwrap_or_default();
         let after = wanted.iter().fold(before.clone(), |text, it| with_value(&text, it));
         let is_changed = replace(&main, &before, &after)?;

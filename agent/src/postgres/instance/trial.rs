@@ -9,7 +9,7 @@ use super::provision::ProvisionError;
 use super::server::ServerError;
 use super::sizing::server_memory;
 use crate::config::{Parameters, Settings};
-use pgaa_core::guard::in_words;
+use pgaa_core::guard::format_size;
 use pgaa_core::server_module::LIBRARIES;
 use std::fs;
 use std::io;
@@ -122,8 +122,8 @@ impl<'a> Trial<'a> {
         Ok((wanted > memory).then(|| {
             format!(
                 "it would need {} of shared memory, and the machine has {}",
-                in_words(wanted),
-                in_words(memory)
+                format_size(wanted),
+                format_size(memory)
             )
         }))
     }

@@ -23,7 +23,7 @@ impl Replication {
     /// Writes the heartbeat and returns its number, which is above every number in the table and
     /// above `floor`: the highest number that is known to have been sent. So a database that was
     /// set back doesn't repeat numbers that others have seen.
-    pub async fn beat(
+    pub async fn write_heartbeat(
         &self,
         node: NodeId,
         epoch: DataEpoch,

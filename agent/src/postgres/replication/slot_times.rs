@@ -7,7 +7,7 @@ use crate::config::Settings;
 use crate::durable;
 use crate::postgres::client::session::SqlError;
 use log::warn;
-use pgaa_core::births::{Birth, Births};
+use pgaa_core::births::{FileIdentity, SlotIdentities};
 use pgaa_core::observed::SlotFacts;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -17,7 +17,7 @@ use std::time::UNIX_EPOCH;
 pub(in crate::postgres) struct SlotCreationTimes {
     data_dir: PathBuf,
     file: PathBuf,
-    births: Births,
+    births: SlotIdentities,
 }
 
 impl SlotCreationTimes {
@@ -40,11 +40,11 @@ impl SlotCreationTimes {
             return BTreeSet::new();
         };
         let directory = self.data_dir.join("pg_replslot");
-        let seen: BTreeMap<String, Birth> = slots
+        let seen: BTreeMap<String, FileIdentity> = slots
             .filter_map(|slot| Some((slot.clone(), birth(&directory.join(slot))?)))
             .collect();
         let before = self.births.clone();
-        let anew = self.births.compare(data, &seen);
+        let anew = self.births.detect_recreated(data, &seen);
         self.keep(&before);
         anew
     }
@@ -55,7 +55,7 @@ impl SlotCreationTimes {
         self.keep(&before);
     }
 
-    fn keep(&self, before: &Births) {
+    fn keep(&self, before: &SlotIdentities) {
         if *before != self.births
             && let Err(error) = durable::write_json(&self.file, &self.births)
         {
@@ -64,10 +64,10 @@ impl SlotCreationTimes {
     }
 }
 
-fn birth(path: &Path) -> Option<Birth> {
+fn birth(path: &Path) -> Option<FileIdentity> {
     let found = std::fs::metadata(path).ok()?;
     let born = found.created().ok()?.duration_since(UNIX_EPOCH).ok()?;
-    Some(Birth {
+    Some(FileIdentity {
         born_ns: u64::try_from(born.as_nanos()).ok()?,
     })
 }
@@ -80,7 +80,7 @@ impl Replication {
     ) {
         let anew = self.slot_times.lock().await.made_anew(slots.keys());
         for (name, slot) in slots {
-            slot.made_anew = anew.contains(name);
+            slot.recreated = anew.contains(name);
         }
     }
 

@@ -8,7 +8,7 @@ use pgaa_core::ids::NodeId;
 use pgaa_core::observed::Reach;
 use pgaa_core::record::EdgeState;
 use pgaa_core::state::NodeState;
-use pgaa_core::status::shared::{MemberFinding, news};
+use pgaa_core::status::shared::{MemberFinding, additional_findings};
 use pgaa_core::status::{EdgeRow, FindingCode, Health, MemberReport, StatusReport};
 use std::collections::BTreeMap;
 
@@ -67,7 +67,9 @@ pub(super) fn warnings(report: &StatusReport) -> Markup {
         members: vec![report.answered_by.name.as_str()],
         finding,
     });
-    let mut all: Vec<_> = own.chain(news(&report.findings, &report.members)).collect();
+    let mut all: Vec<_> = own
+        .chain(additional_findings(&report.findings, &report.members))
+        .collect();
     all.sort_by_key(|one| std::cmp::Reverse(one.finding.severity));
     html! {
         section #warnings .wide hidden[all.is_empty()] {

@@ -83,7 +83,7 @@ fn auto_waits_for_the_repository_and_for_a_running_mesh_and_keeps_the_settings()
 
         boot(cluster, b, "auto", "[parameters]\nwork_mem = \"7MB\"\n")?;
         let waits = |_: &Cluster| {
-            ensure!(b.status()?.node.because == "another mesh may still be running");
+            ensure!(b.status()?.node.reason == "another mesh may still be running");
             Ok(())
         };
         cluster.eventually(seconds(60), "it founds no second mesh", waits)?;

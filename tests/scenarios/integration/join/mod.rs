@@ -175,9 +175,9 @@ fn a_node_joins_a_saturated_mesh() -> Result<()> {
         cluster.eventually(JOIN_MAX, "c follows its source", |_| {
             let report = c.status()?;
             ensure!(
-                report.node.because.contains("catching_up"),
+                report.node.reason.contains("catching_up"),
                 "{}",
-                report.node.because
+                report.node.reason
             );
             Ok(())
         })?;

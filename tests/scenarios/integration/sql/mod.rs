@@ -135,7 +135,7 @@ impl Mesh {
         Ok(self
             .postgres(index)
             .replication
-            .beat(node, epoch, 0, Flush::Now)
+            .write_heartbeat(node, epoch, 0, Flush::Now)
             .await?)
     }
 

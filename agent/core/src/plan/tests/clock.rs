@@ -4,7 +4,7 @@ use super::fixture::*;
 use crate::clock::{ClockCause, ClockReading, ClockSource, ClockVerdict, PairReading};
 use crate::lifecycle::Stage;
 use crate::observed::Reach;
-use crate::plan::clock::{findings, odd_clocks, pairs, withheld};
+use crate::plan::clock::{clock_findings, odd_clocks, pair_offsets, unready_reason};
 use crate::plan::state_of;
 use crate::record::JoinPhase;
 use crate::state::NodeState;
@@ -44,7 +44,7 @@ fn state(world: &World) -> NodeState {
 }
 
 fn found(world: &World) -> Vec<Finding> {
-    world.with_inputs(findings)
+    world.with_inputs(clock_findings)
 }
 
 fn codes(world: &World) -> Vec<String> {
@@ -257,20 +257,20 @@ fn old_measurements_accuse_nobody() {
 fn readiness_is_withheld_in_strict_mode_alone() {
     let mut world = World::converged();
     clocks(&mut world, &[(2, 5_000), (3, 5_000)]);
-    assert_eq!(world.with_inputs(withheld), None);
+    assert_eq!(world.with_inputs(unready_reason), None);
     world.policy.clock.strict = true;
-    let why = world.with_inputs(withheld).unwrap();
+    let why = world.with_inputs(unready_reason).unwrap();
     assert!(why.contains("does not agree"), "{why}");
     clocks(&mut world, &[(2, 0), (3, 0)]);
-    let why = world.with_inputs(withheld).unwrap();
+    let why = world.with_inputs(unready_reason).unwrap();
     assert!(why.contains("not synchronized"), "{why}");
     content(&mut world);
-    assert_eq!(world.with_inputs(withheld), None);
+    assert_eq!(world.with_inputs(unready_reason), None);
     // Of two that differ neither can be trusted; of three the odd one can't.
     clocks(&mut world, &[(2, 5_000)]);
-    assert!(world.with_inputs(withheld).is_some());
+    assert!(world.with_inputs(unready_reason).is_some());
     clocks(&mut world, &[(2, 0), (3, 5_000)]);
-    assert_eq!(world.with_inputs(withheld), None);
+    assert_eq!(world.with_inputs(unready_reason), None);
 }
 
 #[test]
@@ -282,7 +282,7 @@ fn pairs_of_others_come_from_their_records() {
         (node(1), ahead_ms(7_000)),
         (node(9), ahead_ms(1)),
     ]);
-    let all = world.with_inputs(pairs);
+    let all = world.with_inputs(pair_offsets);
     let seen: Vec<_> = all
         .iter()
         .map(|(pair, rated)| (*pair, rated.at.middle_us()))

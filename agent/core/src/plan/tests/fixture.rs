@@ -1,7 +1,7 @@
 //! A model of three nodes that the tests bend.
 
 use super::super::*;
-use crate::check::check;
+use crate::check::check_plan;
 use crate::ids::{ClusterId, Lsn, Name, Ordinal, subscription_name};
 use crate::observed::{DiskFacts, HeartbeatFacts, Reach, SlotFacts, SubscriptionFacts};
 use crate::policy::{ConflictResolution, FoundingSet, SlotPolicy};
@@ -201,8 +201,8 @@ impl World {
         self.postgres_mut().subscriptions.get_mut(&name).unwrap()
     }
 
-    pub(super) fn with_inputs<T>(&self, look: impl FnOnce(&Inputs<'_>) -> T) -> T {
-        look(&Inputs {
+    pub(super) fn with_inputs<T>(&self, read: impl FnOnce(&Inputs<'_>) -> T) -> T {
+        read(&Inputs {
             now: NOW,
             me: NodeId(Uuid::from_u128(ME)),
             policy: &self.policy,
@@ -217,8 +217,8 @@ impl World {
 
     pub(super) fn plan(&self) -> Plan {
         self.with_inputs(|inputs| {
-            let plan = plan(inputs);
-            assert_eq!(check(&plan, inputs), Ok(()));
+            let plan = make_plan(inputs);
+            assert_eq!(check_plan(&plan, inputs), Ok(()));
             plan
         })
     }
@@ -292,7 +292,7 @@ pub(super) fn link(postgres: &mut PostgresFacts, n: u128) {
             wal_status: "reserved".to_owned(),
             retained_bytes: 0,
             confirmed: Lsn(0),
-            made_anew: false,
+            recreated: false,
         },
     );
     postgres.heartbeats.insert(

@@ -2,7 +2,7 @@
 
 use super::fixture::{NOW, World, epoch, node, pglogical_name};
 use crate::action::Action;
-use crate::check::{Flaw, check};
+use crate::check::{PlanViolation, check_plan};
 use crate::ids::subscription_name;
 use crate::lifecycle::Stage;
 use crate::observed::{DiskFacts, Fact, Reach, SlotFacts};
@@ -54,9 +54,9 @@ fn when_the_disk_is_about_to_fill_the_slot_that_holds_back_most_goes() {
     world.slot_mut(3).retained_bytes = 20 * GB;
     let text = world.text();
     assert!(text.starts_with("do drop slot"), "{text}");
-    let because = "it retained 60.0 GB for n2, of at most 60.0 GB, and the disk with the WAL has \
+    let reason = "it retained 60.0 GB for n2, of at most 60.0 GB, and the disk with the WAL has \
                    10.0 GB of 100.0 GB left";
-    assert!(text.contains(because), "{text}");
+    assert!(text.contains(reason), "{text}");
     assert_eq!(text.matches("do ").count(), 1, "one at a time: {text}");
     // Dead or alive makes no difference.
     world.observed.peers.insert(node(2), Reach::Down);
@@ -115,17 +115,17 @@ fn a_plan_that_gives_up_a_slot_needs_the_guards_evidence() {
     let mut calm = World::with_held(60, 20);
     calm.with_inputs(|inputs| {
         assert!(matches!(
-            check(&proven, inputs),
-            Err(Flaw::GivesUpUnproven(_))
+            check_plan(&proven, inputs),
+            Err(PlanViolation::GivesUpUnproven(_))
         ));
     });
     let mut other = World::with_held(10, 60);
     other.slot_mut(3).retained_bytes = 70 * GB;
-    other.with_inputs(|inputs| assert!(check(&proven, inputs).is_err(), "another holds more"));
+    other.with_inputs(|inputs| assert!(check_plan(&proven, inputs).is_err(), "another holds more"));
     calm.disk(100, 10);
     calm.slot_mut(2).retained_bytes = 60 * GB;
-    calm.with_inputs(|inputs| assert_eq!(check(&proven, inputs), Ok(())));
-    assert!(proven.actions.iter().all(Action::destructive));
+    calm.with_inputs(|inputs| assert_eq!(check_plan(&proven, inputs), Ok(())));
+    assert!(proven.actions.iter().all(Action::is_destructive));
     assert_ne!(proven, Plan::default());
 }
 

@@ -119,7 +119,12 @@ fn a_node_of_which_others_have_seen_more_sets_itself_apart() {
         ..record(1)
     };
     let history = |world: &mut World, record: NodeRecord| {
-        world.roster.as_mut().unwrap().history.vouch(&record)
+        world
+            .roster
+            .as_mut()
+            .unwrap()
+            .history
+            .note_own_record(&record)
     };
     assert!(history(&mut world, witness(400, epoch(1))));
     assert_eq!(world.text(), "");
@@ -183,9 +188,9 @@ fn a_node_that_is_set_apart_takes_nothing_and_lets_nobody_in() {
         world.subscription_mut(n).enabled = false;
     }
     assert_eq!(world.text(), "wait for a reason\n", "its slots stay");
-    let (state, _, because) = world.with_inputs(crate::plan::state_of);
+    let (state, _, reason) = world.with_inputs(crate::plan::state_of);
     assert_eq!(
-        (state, because.as_str()),
+        (state, reason.as_str()),
         (NodeState::Quarantined, "a reason")
     );
 }
@@ -200,7 +205,7 @@ fn contents_that_were_given_up_set_nobody_apart() {
         ..record(1)
     };
     let roster = world.roster.as_mut().unwrap();
-    assert!(roster.history.vouch(&witness));
+    assert!(roster.history.note_own_record(&witness));
     assert!(world.text().contains("quarantine this node"));
     world.lifecycle.stage = Stage::Joining(JoinPhase::Leasing);
     world.lifecycle.renew = true;
@@ -217,10 +222,13 @@ fn others_know_how_often_a_node_has_started() {
         wal: Lsn(wal * MB),
         ..record(1)
     };
-    assert!(history.vouch(&started(7, 1_000)));
-    assert!(history.vouch(&started(8, 900)), "news");
-    assert!(!history.vouch(&started(6, 900)));
-    assert!(history.vouch(&started(9, 0)), "PostgreSQL did not answer");
+    assert!(history.note_own_record(&started(7, 1_000)));
+    assert!(history.note_own_record(&started(8, 900)), "news");
+    assert!(!history.note_own_record(&started(6, 900)));
+    assert!(
+        history.note_own_record(&started(9, 0)),
+        "PostgreSQL did not answer"
+    );
     assert_eq!(history.generation, 9);
     assert_eq!(
         history.vouched.map(|vouched| vouched.wal),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 fn is_idle(timer: &mut IdleTimer, world: &World, second: u64) -> bool {
     let now = NOW.plus(Duration::from_secs(second));
-    world.with_inputs(|inputs| timer.note(&Inputs { now, ..*inputs }, &plan(inputs)))
+    world.with_inputs(|inputs| timer.note_iteration(&Inputs { now, ..*inputs }, &make_plan(inputs)))
 }
 
 fn quiet() -> World {

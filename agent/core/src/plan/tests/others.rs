@@ -3,9 +3,9 @@
 use super::fixture::*;
 use crate::conflicts::report::ConflictsReport;
 use crate::observed::{ApplyFailure, Reach};
-use crate::plan::{edge_reports, plan};
+use crate::plan::{edge_reports, make_plan};
 use crate::record::EdgeState;
-use crate::report::{StatusInputs, report};
+use crate::report::{StatusInputs, build_report};
 use crate::rows::RowsView;
 use crate::status::{AnsweredBy, StatusReport};
 use crate::time::Wall;
@@ -38,7 +38,7 @@ fn status(world: &World) -> StatusReport {
         durability: None,
         flow: crate::flow::FlowReport::default(),
     };
-    world.with_inputs(|inputs| report(inputs, &plan(inputs), around))
+    world.with_inputs(|inputs| build_report(inputs, &make_plan(inputs), around))
 }
 
 fn ready(world: &World) -> (usize, usize) {

@@ -3,12 +3,12 @@
 use super::fixture::{NOW, World, epoch, name, node, pglogical_name, record};
 use crate::action::Action;
 use crate::beats;
-use crate::check::{Flaw, check};
+use crate::check::{PlanViolation, check_plan};
 use crate::ids::{KeyPrint, subscription_name};
 use crate::lifecycle::Stage;
 use crate::observed::{Fact, HeartbeatFacts, Reach};
 use crate::plan::Plan;
-use crate::publish::{Publication, PublishedFacts, Publisher, publish};
+use crate::publish::{Publication, PublishedFacts, Publisher, next_publication};
 use crate::record::{EdgeState, NodeRecord};
 use crate::state::NodeState;
 use crate::time::{Now, Wall};
@@ -48,7 +48,7 @@ impl World {
 fn a_slot_that_somebody_made_anew_is_no_slot() {
     let mut world = World::converged();
     let slots = &mut world.postgres_mut().slots;
-    slots.get_mut(&World::slot_name(2)).unwrap().made_anew = true;
+    slots.get_mut(&World::slot_name(2)).unwrap().recreated = true;
     assert_eq!(world.text(), "Critical slot_recreated\n");
     let holders = world.with_inputs(crate::plan::slots_for).unwrap();
     assert!(!holders.contains(&node(2)) && holders.contains(&node(3)));
@@ -59,10 +59,10 @@ fn a_heartbeat_of_a_series_that_nobody_told_of_vouches_for_nothing() {
     let mut world = World::converged();
     let state = |world: &World| world.with_inputs(crate::plan::edge_reports)[&node(2)].state;
     let beats = &mut world.postgres_mut().heartbeats;
-    beats.get_mut(&node(2)).unwrap().number = beats::floor(4) + 1;
-    world.record_mut(2).heartbeat = beats::floor(3) + 9_000;
+    beats.get_mut(&node(2)).unwrap().number = beats::series_floor(4) + 1;
+    world.record_mut(2).heartbeat = beats::series_floor(3) + 9_000;
     assert_eq!(state(&world), EdgeState::Connecting, "an old record");
-    world.record_mut(2).heartbeat = beats::floor(4);
+    world.record_mut(2).heartbeat = beats::series_floor(4);
     assert_eq!(state(&world), EdgeState::Replicating);
     world.record_mut(2).slots_for.remove(&node(1));
     assert_eq!(state(&world), EdgeState::NeedsResync);
@@ -80,7 +80,7 @@ fn published(world: &World, previous: &NodeRecord) -> Publication {
         schema: 0,
     };
     let wall = previous.written_at;
-    let seen = PublishedFacts {
+    let facts = PublishedFacts {
         now: Now { mono: NOW, wall },
         endpoints: Some(previous.endpoints),
         backup: Default::default(),
@@ -89,7 +89,8 @@ fn published(world: &World, previous: &NodeRecord) -> Publication {
         findings: Vec::new(),
         copied_percent: None,
     };
-    let publication = world.with_inputs(|inputs| publish(&publisher, inputs, seen, Some(previous)));
+    let publication =
+        world.with_inputs(|inputs| next_publication(&publisher, inputs, facts, Some(previous)));
     publication.unwrap()
 }
 
@@ -107,7 +108,7 @@ fn news(world: &mut World, previous: &NodeRecord) -> NodeRecord {
 fn heartbeats_begin_a_series_with_each_look_that_finds_slots_otherwise() {
     let mut world = World::converged();
     let mut old = record(1);
-    old.heartbeat = beats::floor(3) + 9_000;
+    old.heartbeat = beats::series_floor(3) + 9_000;
     let unseen = std::mem::replace(
         &mut world.observed.postgres,
         Fact::Unknown("it does not answer".to_owned()),
@@ -117,11 +118,11 @@ fn heartbeats_begin_a_series_with_each_look_that_finds_slots_otherwise() {
     assert_eq!(world.memory.series, None);
     world.observed.postgres = unseen;
     let looked = news(&mut world, &blind);
-    assert_eq!(looked.heartbeat, beats::floor(4));
+    assert_eq!(looked.heartbeat, beats::series_floor(4));
     // A heartbeat more is no news.
     let beat = HeartbeatFacts {
         epoch: epoch(1),
-        number: beats::floor(4) + 1,
+        number: beats::series_floor(4) + 1,
         sent_at: Wall(0),
         lag_ms: 0,
         seen_at: NOW,
@@ -130,15 +131,15 @@ fn heartbeats_begin_a_series_with_each_look_that_finds_slots_otherwise() {
     assert_eq!(published(&world, &looked), Publication::Unchanged);
     // A slot that is another now is.
     let slots = &mut world.postgres_mut().slots;
-    slots.get_mut(&World::slot_name(2)).unwrap().made_anew = true;
+    slots.get_mut(&World::slot_name(2)).unwrap().recreated = true;
     let lost = news(&mut world, &looked);
-    assert_eq!(lost.heartbeat, beats::floor(5));
+    assert_eq!(lost.heartbeat, beats::series_floor(5));
     assert_eq!(published(&world, &lost), Publication::Unchanged);
     // One that is gone with its member is not.
     world.postgres_mut().slots.remove(&World::slot_name(3));
     world.roster.as_mut().unwrap().records.remove(&node(3));
     let left = news(&mut world, &lost);
-    assert_eq!(beats::series(left.heartbeat), 5);
+    assert_eq!(beats::series_of(left.heartbeat), 5);
 }
 
 #[test]
@@ -200,12 +201,15 @@ fn a_plan_that_empties_a_node_needs_evidence() {
         actions: vec![Action::StartResync],
         ..Plan::default()
     };
-    let judged = |world: &World| world.with_inputs(|inputs| check(&plan, inputs));
-    assert_eq!(judged(&World::converged()), Err(Flaw::ResyncUnproven));
+    let judged = |world: &World| world.with_inputs(|inputs| check_plan(&plan, inputs));
+    assert_eq!(
+        judged(&World::converged()),
+        Err(PlanViolation::ResyncUnproven)
+    );
     assert_eq!(judged(&World::lost()), Ok(()));
     let mut away = World::lost();
     away.observed.peers.insert(node(3), Reach::Down);
-    assert_eq!(judged(&away), Err(Flaw::ResyncUnproven));
+    assert_eq!(judged(&away), Err(PlanViolation::ResyncUnproven));
 }
 
 #[test]

@@ -42,8 +42,13 @@ fn what_cannot_be_applied_is_tried_again_and_named() {
     let before = Duration::from_secs(10).as_millis() as u64;
     assert!(due(&world, Some(Mono(NOW.0 - before))));
     let findings = world.plan().findings;
-    let told = findings
+    let reported = findings
         .iter()
         .find(|finding| finding.code == "role_pending");
-    assert!(told.unwrap().text.ends_with("yet: bob (it owns table t)"));
+    assert!(
+        reported
+            .unwrap()
+            .text
+            .ends_with("yet: bob (it owns table t)")
+    );
 }

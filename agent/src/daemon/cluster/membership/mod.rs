@@ -79,12 +79,12 @@ fn apply_decided(
         true => "has left",
         false => "was removed",
     };
-    node.event(
+    node.record_event(
         EventKind::NodeRemoved,
         format!("{} ({target}) {how}", tombstone.name),
     );
     if let Some(text) = received {
-        node.event(EventKind::LastReceived, text);
+        node.record_event(EventKind::LastReceived, text);
     }
     Ok(())
 }
@@ -93,7 +93,7 @@ fn apply_decided(
 fn last_words(node: &AgentState, lost: NodeId) -> Option<String> {
     let roster = node.cluster.roster()?;
     let facts = node.server.last_facts()?;
-    let own = providers::applied(&facts, &roster, lost)?;
+    let own = providers::applied_position(&facts, &roster, lost)?;
     let last = last_received(&roster, lost, node.id(), own);
     let name = roster.name_of(lost);
     let beat = facts.heartbeats.get(&lost).map(|beat| beat.sent_at.0);

@@ -6,7 +6,7 @@ use super::apply_decided;
 use crate::daemon::cluster::exchange;
 use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::context::ClusterContext;
-use crate::daemon::state::member_votes::members;
+use crate::daemon::state::member_votes::voting_members;
 use crate::peer::{MembershipAnswer, MembershipQuestion, MembershipRequest, PeerError, SentKeys};
 use crate::trust::keys::KeySet;
 use anyhow::{Context, bail};
@@ -72,7 +72,7 @@ pub(super) async fn propose_change(
     for tries in 1..=TRIES_MAX {
         let roster = require_roster(node)?;
         let supported = node.member_votes.supported(&roster);
-        let mut step = proposer.begin(&roster, &members(node, &roster), supported);
+        let mut step = proposer.begin(&roster, &voting_members(node, &roster), supported);
         while let ProposerStep::Request(request) = step {
             let answers = request_all(node, &roster, &request, target).await;
             if answers.removed {
@@ -214,7 +214,7 @@ async fn announce_leave(
     change: &MemberChange,
 ) -> anyhow::Result<()> {
     let reported = announce_decision(&node.agent, roster, change).await;
-    let others = members(node, roster).len().saturating_sub(1);
+    let others = voting_members(node, roster).len().saturating_sub(1);
     if others > 0 && !is_majority(reported, others) && !node.cluster.lifecycle().leave_by_force {
         bail!("only {reported} of {others} members know that this node leaves; it tries again");
     }

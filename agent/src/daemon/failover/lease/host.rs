@@ -108,7 +108,7 @@ impl<'a> LeaseHost<'a> {
         // Taken out, so that an error or a timeout drops it.
         let mut connection = match kept.take() {
             Some(connection) => connection,
-            None => HomeConnection::open(&providers::server(self.node, home)?).await?,
+            None => HomeConnection::open(&providers::member_server(self.node, home)?).await?,
         };
         let renewal = connection.renew(term, self.me(), length).await?;
         *kept = Some(connection);
@@ -347,7 +347,7 @@ impl HomeLeaseHost for LeaseHost<'_> {
             self.node.postgres.copier.insert_position().await,
         )?;
         let (beat, sequences) = tokio::join!(
-            self.node.beat(Flush::Now),
+            self.node.write_heartbeat(Flush::Now),
             self.node.postgres.home.sequence_values()
         );
         ok_or_log("the fence", beat)?;

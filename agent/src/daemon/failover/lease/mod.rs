@@ -89,7 +89,7 @@ async fn support_home(node: &FailoverContext) {
 
 /// Reads the sequences from the home's server, which works while its agent is down.
 async fn follow_sequences(node: &FailoverContext, home: NodeId) -> anyhow::Result<Infallible> {
-    let mut connection = HomeConnection::open(&providers::server(node, home)?).await?;
+    let mut connection = HomeConnection::open(&providers::member_server(node, home)?).await?;
     let mut last = String::new();
     loop {
         let values = timeout(MOVE_MAX, connection.sequence_values()).await??;
@@ -115,7 +115,7 @@ async fn note_changes(node: &FailoverContext) {
             continue;
         }
         if home == me {
-            node.event(
+            node.record_event(
                 EventKind::HomeTaken,
                 "this node holds the lease of the home",
             );

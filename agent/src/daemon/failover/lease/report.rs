@@ -50,7 +50,7 @@ fn replay_progress(node: &FailoverContext) -> Option<String> {
         .reduce(|sum, bytes| sum + bytes)?;
     let rest = match bytes {
         0 => "the last transactions are being applied".to_owned(),
-        _ => format!("{} are left", pgaa_core::guard::in_words(bytes)),
+        _ => format!("{} are left", pgaa_core::guard::format_size(bytes)),
     };
     Some(format!(
         "it is elected, and first applies what it has received; {rest}"

@@ -113,7 +113,7 @@ pub async fn try_structure(
     node: &JoinContext,
     source: &OtherMember,
 ) -> anyhow::Result<Option<String>> {
-    let server = providers::server(node, source.node)?;
+    let server = providers::member_server(node, source.node)?;
     refuse_unconfined_code(node, &server).await?;
     let dump = join_file(node, "dump");
     durable::write(&dump, &server.dump_structure(None).await?, 0o600)?;
@@ -136,7 +136,7 @@ pub async fn plan_copy(node: &JoinContext, source: &OtherMember) -> anyhow::Resu
         .replication
         .slot_name(&provider, &subscription)
         .await?;
-    let server = providers::server(node, source.node)?;
+    let server = providers::member_server(node, source.node)?;
     refuse_unconfined_code(node, &server).await?;
     node.postgres.copier.end_copy_sessions().await?;
     // Enrolment has counted only replicated tables, and may be long ago. A member has exported its data already.
@@ -167,7 +167,7 @@ pub async fn copy_structure(
     plan: CopyPlan,
     dump: Option<Vec<u8>>,
 ) -> anyhow::Result<()> {
-    let server = providers::server(node, source.node)?;
+    let server = providers::member_server(node, source.node)?;
     let dump = async {
         match dump {
             Some(dump) => Ok(dump),
@@ -218,7 +218,7 @@ async fn restore_structure(
 pub async fn complete_copy(node: &JoinContext) -> anyhow::Result<Lsn> {
     let Checkpoint { source, plan, .. } =
         load_checkpoint(node).context("the members have changed")?;
-    let completed = complete_steps(node, &providers::server(node, source)?, &plan).await;
+    let completed = complete_steps(node, &providers::member_server(node, source)?, &plan).await;
     if completed.as_ref().is_err_and(|error| !is_transient(error)) {
         discard_checkpoint(node)?;
     }
@@ -320,7 +320,7 @@ pub async fn copy_sequence_positions(
     node: &JoinContext,
     source: &OtherMember,
 ) -> anyhow::Result<()> {
-    let statements = providers::server(node, source.node)?
+    let statements = providers::member_server(node, source.node)?
         .sequence_positions()
         .await?;
     for some in statements.chunks(STATEMENTS_AT_ONCE) {
@@ -344,7 +344,7 @@ async fn refresh_views(node: &JoinContext, views: &[String]) -> anyhow::Result<(
             "materialized view {view} could not be refreshed here ({why}), and can't be queried \
              before it is: REFRESH MATERIALIZED VIEW {view}"
         );
-        node.event(EventKind::ViewEmpty, text);
+        node.record_event(EventKind::ViewEmpty, text);
     }
     Ok(())
 }

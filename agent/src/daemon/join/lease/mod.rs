@@ -165,7 +165,7 @@ fn report_holder_change(
         Some(joiner) => format!("{} joins: no other node can meanwhile", joiner.short()),
         None => format!("the join of {} is over", from.short()),
     };
-    node.event(EventKind::Lease, text);
+    node.record_event(EventKind::Lease, text);
 }
 
 /// Does one step for the joiner that holds the lease.
@@ -216,7 +216,7 @@ pub async fn expire_leases(node: Arc<JoinContext>) {
         match told {
             Ok(()) => {
                 let text = format!("{} did not finish joining in time", joiner.short());
-                node.event(EventKind::LeaseExpired, text);
+                node.record_event(EventKind::LeaseExpired, text);
             }
             Err(error) => warn!("an expired join lease can't be cleaned up: {error:#}"),
         }

@@ -88,7 +88,9 @@ pub(super) async fn apply_decided(
             withdraw_commit(node, lease, joiner)
         }
         MemberStep::Withdraw => withdraw_commit(node, lease, joiner),
-        MemberStep::Beat => Ok(StepAnswer::Heartbeat(node.beat(Flush::Now).await?)),
+        MemberStep::Beat => Ok(StepAnswer::Heartbeat(
+            node.write_heartbeat(Flush::Now).await?,
+        )),
         MemberStep::Arrived => Ok(StepAnswer::Heartbeat(newest_heartbeat(node, joiner).await?)),
         MemberStep::InsertPosition => Ok(StepAnswer::Position(sql.copier.insert_position().await?)),
         MemberStep::OriginPositions { since, until } => Ok(StepAnswer::Origins(

@@ -29,7 +29,7 @@ use anyhow::bail;
 use log::debug;
 use mesh::MemberRows;
 use pgaa_core::lifecycle::Stage;
-use pgaa_core::plan::follower_of_the_gone;
+use pgaa_core::plan::follower_of_removed;
 use pgaa_core::record::EdgeState;
 use pgaa_core::roster::Roster;
 use pgaa_core::rows::{
@@ -37,7 +37,7 @@ use pgaa_core::rows::{
     ReadTime, check_rows, queue_outcome,
 };
 use pgaa_core::status::EdgeRow;
-use pgaa_core::text::counted;
+use pgaa_core::text::count_noun;
 use pgaa_core::time::Mono;
 use pgaa_core::verify::{ComparisonFailure, Key};
 use queue::{by_table, comparable_now, keep_canonical, name_beginnings, with_present_keys};
@@ -95,7 +95,7 @@ pub async fn answer_request(
             // Before the look: what is ordered by it is valid from then on.
             let (read_at, senders) = (
                 current_moment(node),
-                origins::read(node, &sql.conflicts).await?,
+                origins::read_and_store(node, &sql.conflicts).await?,
             );
             let (states, named) = sql
                 .rows
@@ -233,7 +233,7 @@ async fn run_once(node: &Arc<RowsContext>, state: &mut CheckState) -> anyhow::Re
     state.remembered = !deletes.unknown;
     if node.postgres.rows.take_truncated().await {
         let text = "too many rows were deleted to queue each: their tables are compared instead";
-        node.event(EventKind::RowsNotNamed, text);
+        node.record_event(EventKind::RowsNotNamed, text);
     }
     let rest = if deletes.churn { CHURN } else { REST };
     // One that leaves goes when a look says that nothing is left.
@@ -350,7 +350,7 @@ async fn track_own_deletes(node: &RowsContext, stage: Stage) -> anyhow::Result<(
         .await?;
     if gap {
         let text = "what this node deleted before is not known: all tables are compared";
-        node.event(EventKind::DeletesUnknown, text);
+        node.record_event(EventKind::DeletesUnknown, text);
         enqueue_all_tables(node, QueueReason::Delete).await?;
     }
     Ok(())
@@ -371,7 +371,7 @@ async fn by_schedule(node: &RowsContext) -> anyhow::Result<bool> {
         return Ok(false);
     }
     let now = node.clocks.wall();
-    let last = node.store.compared()?;
+    let last = node.store.last_compared()?;
     let due = last.is_some_and(|last| now.0.saturating_sub(last.0) >= every_ms);
     if due {
         enqueue_all_tables(node, QueueReason::Verify).await?;
@@ -411,7 +411,7 @@ async fn dequeue_equal(participants: &Participants<'_>, equal: &[QueuedRow]) -> 
 /// same everywhere now needn't be so then, and what was known of it would be gone.
 fn trailing_removed_node(node: &AgentState) -> Option<String> {
     let trails = |roster: &Roster| {
-        let (follower, gone) = follower_of_the_gone(roster)?;
+        let (follower, gone) = follower_of_removed(roster)?;
         let follower = roster.name_of(follower);
         Some(format!(
             "{follower} still subscribes to {}, which was removed; see pgaa-agent status on {follower}",
@@ -482,11 +482,11 @@ async fn conclude_round(
     let mut problems = Vec::new();
     for (table, round) in rounds {
         if !round.repaired.is_empty() {
-            let rows = counted(round.repaired.len(), "row", "rows");
+            let rows = count_noun(round.repaired.len(), "row", "rows");
             let text = format!(
                 "repaired {rows} of {table} that differed between nodes: select * from pgaa.repairs"
             );
-            node.event(EventKind::RowsRepaired, text);
+            node.record_event(EventKind::RowsRepaired, text);
         }
         let one = |(key, why): (&Key, &String)| format!("{table} {}: {why}", key.join(", "));
         problems.extend(round.problems.iter().map(one));
@@ -506,7 +506,7 @@ async fn conclude_round(
                 "rows {gone} and {stays} of {table} can't both exist (unique index or exclusion constraint); the \
                  newer one, {stays}, keeps the value{more}: pgaa-agent conflict show"
             );
-            node.event(EventKind::UniqueSettled, text);
+            node.record_event(EventKind::UniqueSettled, text);
         }
         let met = round
             .conflicting

@@ -5,7 +5,7 @@ use crate::daemon::rows::participants::Participants;
 use crate::daemon::state::context::RowsContext;
 use crate::peer::{CheckAnswer, RowCheckRequest};
 use anyhow::ensure;
-use pgaa_core::text::counted;
+use pgaa_core::text::count_noun;
 use std::sync::Arc;
 
 /// Fails with what is left of the conflicts of all commits so far.
@@ -25,7 +25,7 @@ pub async fn ensure_repaired(node: &Arc<RowsContext>) -> anyhow::Result<()> {
             count == 0,
             "{} has {} to compare",
             participants.name(member),
-            counted(count, "row or table", "rows or tables")
+            count_noun(count, "row or table", "rows or tables")
         );
     }
     Ok(())

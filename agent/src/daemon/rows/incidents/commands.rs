@@ -31,7 +31,7 @@ pub async fn perform_act(node: &RowsContext, act: IncidentAct) -> anyhow::Result
             return groups::decide_group(node, decision, &group).await;
         }
     };
-    node.event(EventKind::IncidentDecided, text.clone());
+    node.record_event(EventKind::IncidentDecided, text.clone());
     super::refresh_summary(node).await?;
     Ok(ActOutcome::done(text))
 }

@@ -72,7 +72,7 @@ pub(super) async fn decide_group(
     };
     let text = format!("incidents {word}: {}", ids.len() - failed.len());
     if failed.len() < ids.len() {
-        node.event(EventKind::IncidentDecided, text.clone());
+        node.record_event(EventKind::IncidentDecided, text.clone());
         super::refresh_summary(node).await?;
     }
     if let Some((id, error)) = failed.first() {

@@ -15,7 +15,7 @@ use crate::postgres::QueuedRow;
 use pgaa_core::lifecycle::Stage;
 use pgaa_core::rows::CheckedTable;
 use pgaa_core::rows::incident::SINCE;
-use pgaa_core::upgrade::outdated;
+use pgaa_core::upgrade::outdated_members;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -56,7 +56,7 @@ fn is_member(node: &AgentState) -> bool {
 fn members_without_support(node: &AgentState) -> Vec<String> {
     let names = node
         .cluster
-        .with_roster(|roster| outdated(roster, node.id(), SINCE));
+        .with_roster(|roster| outdated_members(roster, node.id(), SINCE));
     names.unwrap_or_default()
 }
 

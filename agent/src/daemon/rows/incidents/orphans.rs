@@ -9,7 +9,7 @@ use crate::postgres::Incident;
 use anyhow::anyhow;
 use log::warn;
 use pgaa_core::rows::CheckedTable;
-use pgaa_core::text::counted;
+use pgaa_core::text::count_noun;
 use pgaa_core::verify::{Key, Orphans};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -64,12 +64,12 @@ async fn record_orphans(node: &RowsContext, orphans: &Orphans) -> anyhow::Result
             "{} has {} to missing rows of {} ({}), on all nodes: {}{more}. Delete the orphans, \
              or insert the missing rows",
             orphans.table,
-            counted(new.len(), "row that refers", "rows that refer"),
+            count_noun(new.len(), "row that refers", "rows that refer"),
             orphans.parent,
             orphans.constraint,
             keys.join("; ")
         );
-        node.event(EventKind::Orphans, text);
+        node.record_event(EventKind::Orphans, text);
     }
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! Rows that became two: this node has given a row another key or partition, while another node moved it elsewhere or
 //! updated it later. Rows are matched by their keys, so both stay.
 
-use crate::daemon::local::providers::provider;
+use crate::daemon::local::providers::provider_server;
 use crate::daemon::rows::participants::Participants;
 use crate::postgres::QueuedRow;
 use pgaa_core::rows::CheckedTable;
@@ -40,7 +40,7 @@ pub(super) async fn record_splits(
         .into_iter()
         .filter(|peer| *peer != node.id())
     {
-        for (table, key, there, at_us) in provider(node, peer)?.moves(&rows).await? {
+        for (table, key, there, at_us) in provider_server(node, peer)?.moves(&rows).await? {
             if let Some(row) = deleted.get(&(table, key))
                 && let Some(here) = row.moved_to.as_ref().filter(|here| **here != there)
             {

@@ -85,7 +85,7 @@ async fn repeat_job<F: Future<Output = anyhow::Result<()>>>(
         .runner(node);
     let subject = name.trim_start_matches("checking ");
     loop {
-        runner.due().await;
+        runner.await_due().await;
         let failure = runner.finish(work().await);
         node.rows.update_view(|view| match failure {
             Some(why) => view.delayed.insert(subject.to_owned(), why).is_none(),

@@ -311,9 +311,9 @@ impl<'a> List<'a> {
     fn wal(&mut self) {
         self.archive();
         let policy = &self.inputs.settings.policy.slots;
-        let wanted = guard::backstop(policy, &self.inputs.disk);
+        let wanted = guard::backstop_limit_bytes(policy, &self.inputs.disk);
         let written = self.inputs.backstop_bytes;
-        let near = written.filter(|written| !guard::misplaced(*written, wanted));
+        let near = written.filter(|written| !guard::is_backstop_outdated(*written, wanted));
         let keep_mb = near.unwrap_or(wanted) / (1 << 20);
         if self.foreign_value("max_slot_wal_keep_size").is_none() && keep_mb > 0 {
             self.add(
