@@ -25,7 +25,7 @@ use tonic::{Code, Status, Streaming};
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long looking something up in the database may take.
-const LOOK_TIMEOUT: Duration = Duration::from_secs(30);
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long an act may take: a restart of PostgreSQL waits for a checkpoint.
 const ACT_TIMEOUT: Duration = Duration::from_secs(600);
@@ -89,7 +89,7 @@ pub enum ClientError {
 pub struct Client {
     inner: ControlClient<Channel>,
     path: PathBuf,
-    patience: Duration,
+    timeout: Duration,
 }
 
 fn not_permitted(path: &Path) -> ClientError {
@@ -101,7 +101,7 @@ fn not_permitted(path: &Path) -> ClientError {
     ClientError::Permission { text }
 }
 
-async fn open(path: &Path) -> Result<UnixStream, ClientError> {
+async fn open_socket(path: &Path) -> Result<UnixStream, ClientError> {
     UnixStream::connect(path).await.map_err(|error| {
         let kind = error.kind();
         if matches!(
@@ -124,15 +124,15 @@ async fn open(path: &Path) -> Result<UnixStream, ClientError> {
 
 async fn open_any(sockets: &Sockets) -> Result<(UnixStream, PathBuf), ClientError> {
     let directory = match sockets {
-        Sockets::One(path) => return Ok((open(path).await?, path.clone())),
+        Sockets::One(path) => return Ok((open_socket(path).await?, path.clone())),
         Sockets::Directory(directory) => directory,
     };
     let full = directory.join("agent.sock");
-    match open(&full).await {
+    match open_socket(&full).await {
         Ok(stream) => Ok((stream, full)),
         Err(ClientError::Permission { .. }) => {
             let read = directory.join("read.sock");
-            Ok((open(&read).await?, read))
+            Ok((open_socket(&read).await?, read))
         }
         Err(other) => Err(other),
     }
@@ -160,17 +160,20 @@ impl Client {
         Ok(Client {
             inner: ControlClient::new(channel),
             path,
-            patience: STATUS_TIMEOUT,
+            timeout: STATUS_TIMEOUT,
         })
     }
 
     /// The same, waiting this long for an answer that the agent has in memory.
     #[must_use]
-    pub fn with_patience(self, patience: Duration) -> Client {
-        Client { patience, ..self }
+    pub fn with_timeout(self, time_limit: Duration) -> Client {
+        Client {
+            timeout: time_limit,
+            ..self
+        }
     }
 
-    fn failed(&self, status: &Status) -> ClientError {
+    fn to_error(&self, status: &Status) -> ClientError {
         let text = status.message().to_owned();
         match status.code() {
             Code::PermissionDenied => ClientError::Permission { text },
@@ -205,60 +208,60 @@ impl Client {
 
     /// The newest report, as the agent wrote it.
     pub async fn status(&mut self) -> Result<String, ClientError> {
-        let asked = self.inner.status(wire::StatusRequest {});
-        match timeout(self.patience, asked).await {
+        let call = self.inner.status(wire::StatusRequest {});
+        match timeout(self.timeout, call).await {
             Ok(Ok(answer)) => Ok(answer.into_inner().json),
-            Ok(Err(status)) => Err(self.failed(&status)),
-            Err(_) => Err(self.timed_out(self.patience)),
+            Ok(Err(status)) => Err(self.to_error(&status)),
+            Err(_) => Err(self.timed_out(self.timeout)),
         }
     }
 
     /// The newest report, and each one after it.
     pub async fn watch_status(&mut self) -> Result<Documents, ClientError> {
-        let asked = self.inner.watch_status(wire::StatusRequest {});
-        match timeout(self.patience, asked).await {
+        let call = self.inner.watch_status(wire::StatusRequest {});
+        match timeout(self.timeout, call).await {
             Ok(Ok(answer)) => Ok(Documents {
                 inner: answer.into_inner(),
             }),
-            Ok(Err(status)) => Err(self.failed(&status)),
-            Err(_) => Err(self.timed_out(self.patience)),
+            Ok(Err(status)) => Err(self.to_error(&status)),
+            Err(_) => Err(self.timed_out(self.timeout)),
         }
     }
 
     /// Events since `since_ms` (Unix time), and with `follow` those to come.
     pub async fn events(&mut self, since_ms: i64, follow: bool) -> Result<Documents, ClientError> {
-        let asked = self.inner.events(wire::EventsRequest { since_ms, follow });
-        match timeout(self.patience, asked).await {
+        let call = self.inner.events(wire::EventsRequest { since_ms, follow });
+        match timeout(self.timeout, call).await {
             Ok(Ok(answer)) => Ok(Documents {
                 inner: answer.into_inner(),
             }),
-            Ok(Err(status)) => Err(self.failed(&status)),
-            Err(_) => Err(self.timed_out(self.patience)),
+            Ok(Err(status)) => Err(self.to_error(&status)),
+            Err(_) => Err(self.timed_out(self.timeout)),
         }
     }
 
     /// The conflicts that this agent's node has met.
     pub async fn conflicts(&mut self, query: ConflictQuery) -> Result<String, ClientError> {
         let pair = query.pair.map(|(one, other)| vec![one, other]);
-        let asked = self.inner.conflicts(wire::ConflictsRequest {
+        let call = self.inner.conflicts(wire::ConflictsRequest {
             since_ms: query.since.0,
             table: query.table.unwrap_or_default(),
             pair: pair.unwrap_or_default(),
             limit: query.limit,
         });
-        match timeout(LOOK_TIMEOUT, asked).await {
+        match timeout(READ_TIMEOUT, call).await {
             Ok(Ok(answer)) => Ok(answer.into_inner().json),
-            Ok(Err(status)) => Err(self.failed(&status)),
-            Err(_) => Err(self.timed_out(LOOK_TIMEOUT)),
+            Ok(Err(status)) => Err(self.to_error(&status)),
+            Err(_) => Err(self.timed_out(READ_TIMEOUT)),
         }
     }
 
     /// Asks the agent to do something.
     pub async fn act(&mut self, act: Act) -> Result<ActOutcome, ClientError> {
-        let asked = self.inner.act(wire::ActRequest::from(act));
-        let reply = match timeout(ACT_TIMEOUT, asked).await {
+        let call = self.inner.act(wire::ActRequest::from(act));
+        let reply = match timeout(ACT_TIMEOUT, call).await {
             Ok(Ok(answer)) => answer.into_inner(),
-            Ok(Err(status)) => return Err(self.failed(&status)),
+            Ok(Err(status)) => return Err(self.to_error(&status)),
             Err(_) => return Err(self.timed_out(ACT_TIMEOUT)),
         };
         let wire::ActReply { done, text, json } = reply;
@@ -275,24 +278,24 @@ impl Client {
     }
 
     /// Compares tables on all nodes: progress, and one report at the end.
-    pub async fn verify(&mut self, wish: ComparisonRequest) -> Result<Documents, ClientError> {
-        let asked = self.inner.verify(wire::VerifyRequest {
-            tables: wish.tables,
-            eager: wish.eager,
-            repair_mode: match wish.repair_mode {
+    pub async fn verify(&mut self, request: ComparisonRequest) -> Result<Documents, ClientError> {
+        let call = self.inner.verify(wire::VerifyRequest {
+            tables: request.tables,
+            eager: request.eager,
+            repair_mode: match request.repair_mode {
                 RepairMode::Off => 0,
                 RepairMode::DryRun => 1,
                 RepairMode::On => 2,
             },
-            resume: wish.resume,
-            from: wish.from,
+            resume: request.resume,
+            from: request.from,
         });
-        match timeout(self.patience, asked).await {
+        match timeout(self.timeout, call).await {
             Ok(Ok(answer)) => Ok(Documents {
                 inner: answer.into_inner(),
             }),
-            Ok(Err(status)) => Err(self.failed(&status)),
-            Err(_) => Err(self.timed_out(self.patience)),
+            Ok(Err(status)) => Err(self.to_error(&status)),
+            Err(_) => Err(self.timed_out(self.timeout)),
         }
     }
 
@@ -302,7 +305,7 @@ impl Client {
             .inner
             .message()
             .await
-            .map_err(|status| self.failed(&status))?;
+            .map_err(|status| self.to_error(&status))?;
         Ok(next.map(|document| document.json))
     }
 

@@ -51,32 +51,32 @@ pub enum SocketError {
     },
 }
 
-fn failed(verb: &'static str, path: &Path) -> impl FnOnce(io::Error) -> SocketError {
+fn io_error(verb: &'static str, path: &Path) -> impl FnOnce(io::Error) -> SocketError {
     let path = path.to_owned();
     move |source| SocketError::Io { verb, path, source }
 }
 
 /// Binds `path`, in the place of a socket that a dead agent has left there. The socket is made
 /// under another name and renamed, so that it is there with its final mode or not at all.
-pub(super) fn bind(path: &Path, access: SocketAccess) -> Result<UnixListener, SocketError> {
+pub(super) fn bind_socket(path: &Path, access: SocketAccess) -> Result<UnixListener, SocketError> {
     refuse_if_alive(path)?;
     let mut name = path.as_os_str().to_owned();
     name.push(".new");
     let temporary = PathBuf::from(name);
     match fs::remove_file(&temporary) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            return Err(failed("clear", &temporary)(error));
+            return Err(io_error("clear", &temporary)(error));
         }
         Ok(()) | Err(_) => {}
     }
-    let listener = UnixListener::bind(&temporary).map_err(failed("bind", &temporary))?;
+    let listener = UnixListener::bind(&temporary).map_err(io_error("bind", &temporary))?;
     let mode = match access {
         SocketAccess::Full => 0o600,
         SocketAccess::Read => give_to_readers(&temporary),
     };
     fs::set_permissions(&temporary, Permissions::from_mode(mode))
-        .map_err(failed("protect", &temporary))?;
-    fs::rename(&temporary, path).map_err(failed("place", path))?;
+        .map_err(io_error("protect", &temporary))?;
+    fs::rename(&temporary, path).map_err(io_error("place", path))?;
     Ok(listener)
 }
 
@@ -84,7 +84,7 @@ fn refuse_if_alive(path: &Path) -> Result<(), SocketError> {
     let metadata = match fs::symlink_metadata(path) {
         Ok(metadata) => metadata,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        Err(error) => return Err(failed("read", path)(error)),
+        Err(error) => return Err(io_error("read", path)(error)),
     };
     if !metadata.file_type().is_socket() {
         return Err(SocketError::NotASocket {
@@ -94,7 +94,7 @@ fn refuse_if_alive(path: &Path) -> Result<(), SocketError> {
     match StdUnixStream::connect(path) {
         Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => Ok(()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        Err(error) => Err(failed("try", path)(error)),
+        Err(error) => Err(io_error("try", path)(error)),
         Ok(_) => Err(SocketError::Taken {
             path: path.to_owned(),
         }),

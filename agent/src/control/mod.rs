@@ -13,7 +13,7 @@ mod server;
 pub use config::{ConfigAct, MemberConfig};
 pub use incident::{Decision, IncidentAct, IncidentGroup};
 pub use listener::SocketError;
-pub use server::serve;
+pub use server::serve_sockets;
 
 use crate::events::Events;
 use pgaa_core::backup::BackupKind;
@@ -44,7 +44,10 @@ pub trait ControlHost: Send + Sync + 'static {
     async fn act(&self, act: Act) -> ActOutcome;
 
     /// Compares tables on all nodes. Ends when nobody reads the news any more.
-    fn verify(&self, wish: ComparisonRequest) -> anyhow::Result<mpsc::Receiver<ComparisonUpdate>>;
+    fn verify(
+        &self,
+        request: ComparisonRequest,
+    ) -> anyhow::Result<mpsc::Receiver<ComparisonUpdate>>;
 
     /// The conflicts that this node has met, or why they can't be told.
     async fn conflicts(&self, query: ConflictQuery) -> anyhow::Result<conflicts::ConflictReport>;

@@ -27,14 +27,14 @@ use tonic::transport::Server;
 use tonic::{Request, Response, Status};
 
 /// Serves both sockets until `shutdown` is true, and removes them then.
-pub async fn serve(
+pub async fn serve_sockets(
     paths: &PathSettings,
     host: Arc<dyn ControlHost>,
     shutdown: watch::Receiver<bool>,
 ) -> anyhow::Result<()> {
     durable::make_directory(&paths.run_dir, 0o755)?;
-    let full = listener::bind(&paths.agent_socket(), SocketAccess::Full)?;
-    let read = listener::bind(&paths.read_socket(), SocketAccess::Read)?;
+    let full = listener::bind_socket(&paths.agent_socket(), SocketAccess::Full)?;
+    let read = listener::bind_socket(&paths.read_socket(), SocketAccess::Read)?;
     let served = tokio::try_join!(
         serve_one(full, SocketAccess::Full, host.clone(), shutdown.clone()),
         serve_one(read, SocketAccess::Read, host, shutdown),
@@ -123,7 +123,7 @@ struct Service {
     shutdown: watch::Receiver<bool>,
 }
 
-fn document<T: Serialize>(value: &T) -> Result<wire::Document, Status> {
+fn to_document<T: Serialize>(value: &T) -> Result<wire::Document, Status> {
     let json = serde_json::to_string(value)
         .map_err(|error| Status::internal(format!("the report can't be written: {error}")))?;
     Ok(wire::Document { json })
@@ -136,7 +136,7 @@ impl Control for Service {
         _: Request<wire::StatusRequest>,
     ) -> Result<Response<wire::Document>, Status> {
         let report = self.host.status().borrow().clone();
-        document(report.as_ref()).map(Response::new)
+        to_document(report.as_ref()).map(Response::new)
     }
 
     type WatchStatusStream = Feed<wire::Document, ReportState>;
@@ -252,9 +252,10 @@ impl Control for Service {
             pair,
             limit,
         };
-        let told = self.host.conflicts(query).await;
-        let told = told.map_err(|error| Status::failed_precondition(format!("{error:#}")))?;
-        document(&told).map(Response::new)
+        let reported = self.host.conflicts(query).await;
+        let reported =
+            reported.map_err(|error| Status::failed_precondition(format!("{error:#}")))?;
+        to_document(&reported).map(Response::new)
     }
 }
 
@@ -282,11 +283,11 @@ impl Service {
 type NewsState = (mpsc::Receiver<ComparisonUpdate>, watch::Receiver<bool>);
 
 async fn next_news((mut news, mut down): NewsState) -> Step<wire::Document, NewsState> {
-    let told = tokio::select! {
-        told = news.recv() => told?,
+    let reported = tokio::select! {
+        reported = news.recv() => reported?,
         _ = down.wait_for(|down| *down) => return None,
     };
-    Some((document(&told), (news, down)))
+    Some((to_document(&reported), (news, down)))
 }
 
 type ReportState = (watch::Receiver<Arc<StatusReport>>, watch::Receiver<bool>);
@@ -297,7 +298,7 @@ async fn next_report((mut reports, mut down): ReportState) -> Step<wire::Documen
         _ = down.wait_for(|down| *down) => return None,
     }
     let report = reports.borrow_and_update().clone();
-    Some((document(report.as_ref()), (reports, down)))
+    Some((to_document(report.as_ref()), (reports, down)))
 }
 
 struct EventFeed {
@@ -334,7 +335,7 @@ impl EventFeed {
 
 async fn next_event(mut feed: EventFeed) -> Step<wire::Document, EventFeed> {
     if let Some(event) = feed.past.pop_front() {
-        return Some((document(&event), feed));
+        return Some((to_document(&event), feed));
     }
     loop {
         let live = feed.live.as_mut()?;
@@ -344,7 +345,7 @@ async fn next_event(mut feed: EventFeed) -> Step<wire::Document, EventFeed> {
         };
         match received {
             Ok(event) if feed.is_old(&event) => {}
-            Ok(event) => return Some((document(&event), feed)),
+            Ok(event) => return Some((to_document(&event), feed)),
             Err(broadcast::error::RecvError::Lagged(missed)) => {
                 let text = format!(
                     "{missed} events were skipped because they arrived too fast; run pgaa-agent events to see them"

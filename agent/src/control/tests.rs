@@ -38,14 +38,17 @@ impl ControlHost for Host {
         anyhow::bail!("{:?} {pair:?} {}", query.table, query.limit)
     }
 
-    fn verify(&self, wish: ComparisonRequest) -> anyhow::Result<mpsc::Receiver<ComparisonUpdate>> {
+    fn verify(
+        &self,
+        request: ComparisonRequest,
+    ) -> anyhow::Result<mpsc::Receiver<ComparisonUpdate>> {
         let ComparisonRequest {
             tables,
             eager,
             repair_mode,
             resume,
             ..
-        } = wish;
+        } = request;
         anyhow::ensure!(!resume, "no comparison was interrupted");
         let (news, reader) = mpsc::channel(2);
         let progress = ComparisonUpdate::Progress {
@@ -85,7 +88,7 @@ async fn start(directory: tempfile::TempDir, paths: PathSettings) -> Agent {
     });
     let (shutdown, down) = watch::channel(false);
     let (served_paths, served_host) = (paths.clone(), host.clone());
-    let served = tokio::spawn(async move { serve(&served_paths, served_host, down).await });
+    let served = tokio::spawn(async move { serve_sockets(&served_paths, served_host, down).await });
     while !paths.read_socket().exists() && !served.is_finished() {
         tokio::task::yield_now().await;
     }
@@ -283,7 +286,9 @@ async fn a_dead_agents_socket_is_replaced_and_a_live_ones_is_not() {
     connect(paths.agent_socket()).await.status().await.unwrap();
 
     let (_, down) = watch::channel(false);
-    let error = serve(&paths, agent.host.clone(), down).await.unwrap_err();
+    let error = serve_sockets(&paths, agent.host.clone(), down)
+        .await
+        .unwrap_err();
     assert!(
         error.to_string().contains("another agent answers"),
         "{error}"
@@ -332,7 +337,7 @@ async fn an_agent_that_hangs_is_a_time_out() {
     let path = directory.path().join("agent.sock");
     // Accepts in the kernel's backlog, and never answers.
     let _listener = UnixListener::bind(&path).unwrap();
-    let mut client = connect(path).await.with_patience(Duration::from_millis(20));
+    let mut client = connect(path).await.with_timeout(Duration::from_millis(20));
     let error = client.status().await.unwrap_err();
     assert!(matches!(error, ClientError::TimedOut { .. }), "{error:?}");
 }
@@ -342,15 +347,15 @@ async fn a_comparison_is_told_as_it_goes_and_only_to_those_who_may_act() {
     let agent = agent().await;
     let full = Sockets::One(agent.paths.agent_socket());
     let mut client = Client::connect(&full).await.unwrap();
-    let wish = ComparisonRequest {
+    let request = ComparisonRequest {
         tables: vec!["a".to_owned(), "b".to_owned()],
         eager: true,
         repair_mode: RepairMode::On,
         resume: false,
         from: None,
     };
-    let mut news = client.verify(wish.clone()).await.unwrap();
-    let told = client.next(&mut news).await.unwrap().unwrap();
+    let mut news = client.verify(request.clone()).await.unwrap();
+    let reported = client.next(&mut news).await.unwrap().unwrap();
     let expected = ComparisonUpdate::Progress {
         table: "a b".to_owned(),
         number: 1,
@@ -359,7 +364,7 @@ async fn a_comparison_is_told_as_it_goes_and_only_to_those_who_may_act() {
         candidates: 1,
     };
     assert_eq!(
-        serde_json::from_str::<ComparisonUpdate>(&told).unwrap(),
+        serde_json::from_str::<ComparisonUpdate>(&reported).unwrap(),
         expected
     );
     assert_eq!(client.next(&mut news).await.unwrap(), None, "the end");
@@ -374,6 +379,6 @@ async fn a_comparison_is_told_as_it_goes_and_only_to_those_who_may_act() {
     );
     let read = Sockets::One(agent.paths.read_socket());
     let mut reader = Client::connect(&read).await.unwrap();
-    let refused = reader.verify(wish).await;
+    let refused = reader.verify(request).await;
     assert!(matches!(refused, Err(ClientError::Permission { .. })));
 }

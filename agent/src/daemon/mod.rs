@@ -189,7 +189,7 @@ async fn spawn_tasks(
             address.0, address.1
         )
     })?;
-    let served = peer::serve(
+    let served = peer::serve_peers(
         listener,
         Arc::clone(&node.credentials),
         Arc::new(api::pairing::PairingService(Arc::clone(node))),
@@ -199,7 +199,7 @@ async fn spawn_tasks(
     tasks.spawn(async move { ("peers", served.await.map_err(Into::into)) });
     let (paths, stop) = (node.settings.paths.clone(), stopped.clone());
     let acts = Arc::new(api::control::ControlService(Arc::clone(node)));
-    tasks.spawn(async move { ("control", control::serve(&paths, acts, stop).await) });
+    tasks.spawn(async move { ("control", control::serve_sockets(&paths, acts, stop).await) });
     if let Some(address) = network.http {
         let listener = TcpListener::bind(address)
             .await

@@ -62,18 +62,18 @@ pub(super) struct Outgoing {
 }
 
 /// Connects with the credentials given.
-pub(super) async fn connect(
+pub(super) async fn connect_tls(
     own: &Installed,
     address: SocketAddr,
 ) -> Result<Outgoing, ConnectError> {
-    let opened = timeout(CONNECT_TIMEOUT, open(own, address)).await;
+    let opened = timeout(CONNECT_TIMEOUT, open_stream(own, address)).await;
     let stream = opened.map_err(|_| ConnectError::TimedOut(address))??;
     let tls = stream.get_ref().1;
     let certificate = tls.peer_certificates().and_then(<[_]>::first).cloned();
     let certificate = certificate
         .ok_or(ConnectError::NoAgent(address))?
         .into_owned();
-    let exporter = exporter(tls).map_err(|source| ConnectError::Tls { address, source })?;
+    let exporter = exporter_secret(tls).map_err(|source| ConnectError::Tls { address, source })?;
     let peer_fingerprint = fingerprint(&certificate);
     Ok(Outgoing {
         stream,
@@ -83,13 +83,16 @@ pub(super) async fn connect(
     })
 }
 
-async fn open(own: &Installed, address: SocketAddr) -> Result<TlsStream<TcpStream>, ConnectError> {
+async fn open_stream(
+    own: &Installed,
+    address: SocketAddr,
+) -> Result<TlsStream<TcpStream>, ConnectError> {
     let network = |error: io::Error| ConnectError::Network {
         address,
         source: Arc::new(error),
     };
     let tcp = TcpStream::connect(address).await.map_err(network)?;
-    tune(&tcp).map_err(network)?;
+    tune_socket(&tcp).map_err(network)?;
     // The name is not verified and, being an address, not sent either.
     let name = ServerName::IpAddress(address.ip().into());
     let connected = TlsConnector::from(own.client.clone())
@@ -109,14 +112,14 @@ async fn open(own: &Installed, address: SocketAddr) -> Result<TlsStream<TcpStrea
 }
 
 /// Small messages leave at once, and a peer that vanished is noticed.
-pub(super) fn tune(tcp: &TcpStream) -> io::Result<()> {
+pub(super) fn tune_socket(tcp: &TcpStream) -> io::Result<()> {
     tcp.set_nodelay(true)?;
     setsockopt(tcp, sockopt::TcpUserTimeout, &UNACKNOWLEDGED_MS_MAX)?;
     Ok(())
 }
 
 /// Bytes that only the two ends of this very connection know.
-pub(super) fn exporter<RestoredInstance>(
+pub(super) fn exporter_secret<RestoredInstance>(
     tls: &rustls::ConnectionCommon<RestoredInstance>,
 ) -> Result<[u8; 32], rustls::Error> {
     tls.export_keying_material([0; 32], EXPORTER_LABEL, None)

@@ -2,9 +2,9 @@
 //! they prove. Bounded in number, time and size, because anyone can dial.
 
 use super::allowance::{Allowance, Metered};
-use super::connect::{exporter, tune};
-use super::places::{ConnectionLimiter, ConnectionPlace, Holder};
-use super::quiet::Quiet;
+use super::connect::{exporter_secret, tune_socket};
+use super::places::{ConnectionLimiter, ConnectionPermit, Holder};
+use super::quiet::WarningThrottle;
 use crate::trust::credentials::Installed;
 use crate::trust::verify::{Proven, Unproven};
 use crate::trust::{Credentials, Fingerprint, fingerprint, names};
@@ -85,7 +85,7 @@ pub(super) struct Connection {
     info: Arc<ConnectionInfo>,
     /// When a connection without proof ends.
     end: Option<Pin<Box<Sleep>>>,
-    _place: ConnectionPlace,
+    _place: ConnectionPermit,
 }
 
 impl Connected for Connection {
@@ -144,8 +144,8 @@ impl AsyncWrite for Connection {
 /// Accepts, with the bounds that hold for all connections together.
 pub(super) struct Acceptor {
     credentials: Arc<Credentials>,
-    quiet: Arc<Quiet>,
-    places: Arc<ConnectionLimiter>,
+    quiet: Arc<WarningThrottle>,
+    limiter: Arc<ConnectionLimiter>,
     expects: Expects,
 }
 
@@ -155,14 +155,14 @@ pub(super) type Expects = Box<dyn Fn(IpAddr) -> bool + Send + Sync>;
 impl Acceptor {
     pub(super) fn new(
         credentials: Arc<Credentials>,
-        quiet: Arc<Quiet>,
+        quiet: Arc<WarningThrottle>,
         expects: Expects,
     ) -> Arc<Acceptor> {
-        let places = ConnectionLimiter::new(credentials.clocks());
+        let limiter = ConnectionLimiter::new(credentials.clocks());
         Arc::new(Acceptor {
             credentials,
             quiet,
-            places,
+            limiter,
             expects,
         })
     }
@@ -180,8 +180,8 @@ impl Acceptor {
                 Some(_) = handshakes.join_next(), if !handshakes.is_empty() => {}
                 accepted = listener.accept() => match accepted {
                     Ok((tcp, remote)) => {
-                        if let Some(place) = self.place(remote) {
-                            let admitted = self.clone().admit(tcp, remote, place, taken.clone());
+                        if let Some(permit) = self.reserve_slot(remote) {
+                            let admitted = self.clone().admit(tcp, remote, permit, taken.clone());
                             handshakes.spawn(admitted);
                         }
                     }
@@ -195,22 +195,22 @@ impl Acceptor {
     }
 
     /// A place for a caller that has proved nothing yet.
-    fn place(&self, remote: SocketAddr) -> Option<ConnectionPlace> {
+    fn reserve_slot(&self, remote: SocketAddr) -> Option<ConnectionPermit> {
         let address = remote.ip().to_canonical();
         let holder = Holder::unproven(address, (self.expects)(address));
-        let place = self.places.take(holder);
-        if place.is_none() {
+        let permit = self.limiter.take(holder);
+        if permit.is_none() {
             let text = "a connection was closed: too many unauthenticated connections, from that address or in total";
             self.quiet.warn(address, "busy", text);
         }
-        place
+        permit
     }
 
     async fn admit(
         self: Arc<Self>,
         tcp: TcpStream,
         remote: SocketAddr,
-        place: ConnectionPlace,
+        permit: ConnectionPermit,
         taken: mpsc::Sender<io::Result<Connection>>,
     ) {
         // The newest credentials, kept for this connection: what it presents and what the proof
@@ -218,7 +218,7 @@ impl Acceptor {
         let own = self.credentials.current();
         match timeout(
             HANDSHAKE_TIMEOUT,
-            self.shake_hands(&own, tcp, remote, place),
+            self.shake_hands(&own, tcp, remote, permit),
         )
         .await
         {
@@ -244,9 +244,9 @@ impl Acceptor {
         own: &Installed,
         tcp: TcpStream,
         remote: SocketAddr,
-        place: ConnectionPlace,
+        permit: ConnectionPermit,
     ) -> io::Result<Connection> {
-        tune(&tcp)?;
+        tune_socket(&tcp)?;
         let stream = TlsAcceptor::from(own.server.clone()).accept(tcp).await?;
         let tls = stream.get_ref().1;
         if tls.alpn_protocol() != Some(b"h2") {
@@ -254,14 +254,14 @@ impl Acceptor {
         }
         let certificate = tls.peer_certificates().and_then(<[_]>::first);
         let peer = self.credentials.judge_client(own, certificate);
-        let (place, allowance) = match peer {
+        let (permit, allowance) = match peer {
             Ok(proven) => {
-                let own_place = self.places.take(Holder::Member(proven.name.node));
+                let own_place = self.limiter.take(Holder::Member(proven.name.node));
                 let own_place =
                     own_place.ok_or_else(|| io::Error::other("too many connections"))?;
                 (own_place, Allowance::unlimited())
             }
-            Err(_) => (place, Allowance::unproven()),
+            Err(_) => (permit, Allowance::unproven()),
         };
         let info = ConnectionInfo {
             remote,
@@ -270,7 +270,7 @@ impl Acceptor {
             certificate: certificate.map(|der| der.clone().into_owned()),
             peer: Mutex::new((own.serial, peer)),
             own_fingerprint: own.fingerprint,
-            exporter: exporter(tls).map_err(io::Error::other)?,
+            exporter: exporter_secret(tls).map_err(io::Error::other)?,
             allowance: allowance.clone(),
             paired: AtomicBool::new(false),
         };
@@ -279,7 +279,7 @@ impl Acceptor {
             stream: Metered::new(stream, allowance),
             info: Arc::new(info),
             end,
-            _place: place,
+            _place: permit,
         })
     }
 }

@@ -51,27 +51,27 @@ impl Guard {
 
     /// The member that calls, if it is one, and if it may.
     fn caller(&self, info: &ConnectionInfo, renews: bool) -> Result<NodeId, Status> {
-        let proven = info.proven(&self.credentials).map_err(unproven)?;
+        let proven = info.proven(&self.credentials).map_err(unproven_status)?;
         if proven.by == ProvenBy::KnownKey && !renews {
-            return Err(unproven(Unproven::OtherAuthority));
+            return Err(unproven_status(Unproven::OtherAuthority));
         }
         let Some(cluster) = self.credentials.cluster() else {
-            return Err(refused(&Refusal::new(
+            return Err(refusal_status(&Refusal::new(
                 "not_a_member",
                 "this node is in no cluster yet",
             )));
         };
         if proven.name.cluster != cluster {
             let text = format!("this is cluster {cluster}, not {}", proven.name.cluster);
-            return Err(refused(&Refusal::new("other_cluster", &text)));
+            return Err(refusal_status(&Refusal::new("other_cluster", &text)));
         }
         if proven.name.node == self.credentials.node() {
             let text = "the caller has the UUID of this node: one is a copy of the other";
-            return Err(refused(&Refusal::new("twin", text)));
+            return Err(refusal_status(&Refusal::new("twin", text)));
         }
         self.host
             .admits(proven.name.node, info.peer_key)
-            .map_err(|refusal| refused(&refusal))?;
+            .map_err(|refusal| refusal_status(&refusal))?;
         Ok(proven.name.node)
     }
 }
@@ -83,21 +83,21 @@ fn caller<T>(request: &Request<T>) -> Result<NodeId, Status> {
     Ok(caller.0)
 }
 
-fn unproven(why: Unproven) -> Status {
+fn unproven_status(why: Unproven) -> Status {
     let text = format!("the call was refused: {why}");
-    status(Code::Unauthenticated, "unproven", &text)
+    status_with_reason(Code::Unauthenticated, "unproven", &text)
 }
 
 /// A refusal as a status that `refusal_of` reads back.
-fn refused(refusal: &Refusal) -> Status {
-    status(Code::PermissionDenied, &refusal.code, &refusal.message)
+fn refusal_status(refusal: &Refusal) -> Status {
+    status_with_reason(Code::PermissionDenied, &refusal.code, &refusal.message)
 }
 
-fn malformed(bad: &BadMessage) -> Status {
-    status(Code::InvalidArgument, "malformed", &bad.to_string())
+fn malformed_status(bad: &BadMessage) -> Status {
+    status_with_reason(Code::InvalidArgument, "malformed", &bad.to_string())
 }
 
-fn status(code: Code, reason: &str, message: &str) -> Status {
+fn status_with_reason(code: Code, reason: &str, message: &str) -> Status {
     let mut metadata = MetadataMap::new();
     if let Ok(reason) = reason.parse() {
         metadata.insert(REASON, reason);
@@ -108,7 +108,7 @@ fn status(code: Code, reason: &str, message: &str) -> Status {
 /// The refusal in a status, if a host refused.
 pub(super) fn refusal_of(status: &Status) -> Option<Refusal> {
     let reason = status.metadata().get(REASON)?.to_str().ok()?;
-    convert::refusal(reason.to_owned(), status.message().to_owned()).ok()
+    convert::decode_refusal(reason.to_owned(), status.message().to_owned()).ok()
 }
 
 type Reply<T> = Result<Response<T>, Status>;
@@ -120,14 +120,16 @@ impl wire::mesh_server::Mesh for MeshService {
         request: Request<wire::ExchangeRequest>,
     ) -> Reply<wire::ExchangeReply> {
         let from = caller(&request)?;
-        let asked = request.into_inner();
-        let have = convert::versions(asked.have).map_err(|bad| malformed(&bad))?;
-        let offer = convert::decode_roster(asked.offer).map_err(|bad| malformed(&bad))?;
+        let requested = request.into_inner();
+        let have =
+            convert::decode_versions(requested.have).map_err(|bad| malformed_status(&bad))?;
+        let offer =
+            convert::decode_roster(requested.offer).map_err(|bad| malformed_status(&bad))?;
         let answer = self.host.exchange(from, have, offer).await;
-        let (roster, want) = answer.map_err(|refusal| refused(&refusal))?;
+        let (roster, want) = answer.map_err(|refusal| refusal_status(&refusal))?;
         Ok(Response::new(wire::ExchangeReply {
             roster: Some(convert::encode_roster(&roster)),
-            want: want.into_iter().map(convert::node_out).collect(),
+            want: want.into_iter().map(convert::encode_node).collect(),
         }))
     }
 
@@ -140,8 +142,8 @@ impl wire::mesh_server::Mesh for MeshService {
             .host
             .catalog()
             .await
-            .map_err(|refusal| refused(&refusal))?;
-        Ok(Response::new(convert::catalog_out(&catalog)))
+            .map_err(|refusal| refusal_status(&refusal))?;
+        Ok(Response::new(convert::encode_catalog(&catalog)))
     }
 
     async fn measure_clock(&self, request: Request<wire::ClockPing>) -> Reply<wire::ClockPong> {
@@ -161,29 +163,35 @@ impl wire::mesh_server::Mesh for MeshService {
         request: Request<wire::MemberQuestion>,
     ) -> Reply<wire::MemberReply> {
         let from = caller(&request)?;
-        let mut asked = request.into_inner();
-        let keys = asked.keys.take().map(convert::sent_keys).transpose();
-        let keys = keys.map_err(|bad| malformed(&bad))?;
-        let ask = convert::decode_membership_request(asked).map_err(|bad| malformed(&bad))?;
-        let answer = self.host.membership(from, ask, keys).await;
-        let answer = answer.map_err(|refusal| refused(&refusal))?;
+        let mut requested = request.into_inner();
+        let keys = requested
+            .keys
+            .take()
+            .map(convert::decode_sent_keys)
+            .transpose();
+        let keys = keys.map_err(|bad| malformed_status(&bad))?;
+        let question =
+            convert::decode_membership_request(requested).map_err(|bad| malformed_status(&bad))?;
+        let answer = self.host.membership(from, question, keys).await;
+        let answer = answer.map_err(|refusal| refusal_status(&refusal))?;
         Ok(Response::new(convert::encode_membership_answer(&answer)))
     }
 
     async fn fetch_keys(&self, request: Request<wire::KeysRequest>) -> Reply<wire::KeysReply> {
         let from = caller(&request)?;
-        let asked = request.into_inner();
-        let answer = self.host.fetch_keys(from, &asked.csr_der).await;
-        let answer = answer.map_err(|refusal| refused(&refusal))?;
-        Ok(Response::new(convert::keys_answer_out(&answer)))
+        let requested = request.into_inner();
+        let answer = self.host.fetch_keys(from, &requested.csr_der).await;
+        let answer = answer.map_err(|refusal| refusal_status(&refusal))?;
+        Ok(Response::new(convert::encode_keys_answer(&answer)))
     }
 
     async fn exchange_tokens(&self, request: Request<wire::TokenSet>) -> Reply<wire::TokenSet> {
         let from = caller(&request)?;
-        let theirs = convert::tokens(request.into_inner()).map_err(|bad| malformed(&bad))?;
+        let theirs =
+            convert::decode_tokens(request.into_inner()).map_err(|bad| malformed_status(&bad))?;
         let ours = self.host.exchange_tokens(from, theirs).await;
-        let ours = ours.map_err(|refusal| refused(&refusal))?;
-        Ok(Response::new(convert::tokens_out(&ours)))
+        let ours = ours.map_err(|refusal| refusal_status(&refusal))?;
+        Ok(Response::new(convert::encode_tokens(&ours)))
     }
 
     async fn fetch_authority(
@@ -195,7 +203,7 @@ impl wire::mesh_server::Mesh for MeshService {
             .host
             .authority(from)
             .await
-            .map_err(|refusal| refused(&refusal))?;
+            .map_err(|refusal| refusal_status(&refusal))?;
         Ok(Response::new(wire::AuthorityReply {
             key_pkcs8: answer.key_pkcs8.to_vec(),
             ca_der: answer.ca_der,
@@ -204,13 +212,13 @@ impl wire::mesh_server::Mesh for MeshService {
 
     async fn lease(&self, request: Request<wire::LeaseRequest>) -> Reply<wire::LeaseReply> {
         let from = caller(&request)?;
-        let ask = convert::decode_join_lease_request(request.into_inner())
-            .map_err(|bad| malformed(&bad))?;
+        let question = convert::decode_join_lease_request(request.into_inner())
+            .map_err(|bad| malformed_status(&bad))?;
         let answer = self
             .host
-            .lease(from, ask)
+            .lease(from, question)
             .await
-            .map_err(|refusal| refused(&refusal))?;
+            .map_err(|refusal| refusal_status(&refusal))?;
         Ok(Response::new(convert::encode_lease_answer(&answer)))
     }
 
@@ -219,10 +227,10 @@ impl wire::mesh_server::Mesh for MeshService {
         request: Request<wire::JoinStepRequest>,
     ) -> Reply<wire::JoinStepReply> {
         let from = caller(&request)?;
-        let ask =
-            convert::decode_step_request(request.into_inner()).map_err(|bad| malformed(&bad))?;
-        let answer = self.host.join_step(from, ask).await;
-        let answer = answer.map_err(|refusal| refused(&refusal))?;
+        let question = convert::decode_step_request(request.into_inner())
+            .map_err(|bad| malformed_status(&bad))?;
+        let answer = self.host.join_step(from, question).await;
+        let answer = answer.map_err(|refusal| refusal_status(&refusal))?;
         Ok(Response::new(convert::encode_step_answer(&answer)))
     }
 
@@ -231,27 +239,28 @@ impl wire::mesh_server::Mesh for MeshService {
         request: Request<wire::CompareRequest>,
     ) -> Reply<wire::CompareReply> {
         caller(&request)?;
-        let asked = convert::table_compare_request(request.into_inner());
-        let (table, ask) = asked.map_err(|bad| malformed(&bad))?;
-        let answer = self.host.compare(&table, ask).await;
-        let answer = answer.map_err(|refusal| refused(&refusal))?;
-        Ok(Response::new(convert::compare_answer_out(&answer)))
+        let asked = convert::decode_table_compare_request(request.into_inner());
+        let (table, question) = asked.map_err(|bad| malformed_status(&bad))?;
+        let answer = self.host.compare(&table, question).await;
+        let answer = answer.map_err(|refusal| refusal_status(&refusal))?;
+        Ok(Response::new(convert::encode_compare_answer(&answer)))
     }
 
     async fn check_rows(&self, request: Request<wire::CheckRequest>) -> Reply<wire::CheckReply> {
         caller(&request)?;
-        let asked = convert::row_check_request(request.into_inner());
-        let (table, ask) = asked.map_err(|bad| malformed(&bad))?;
-        let answer = self.host.check_rows(&table, ask).await;
-        let answer = answer.map_err(|refusal| refused(&refusal))?;
-        Ok(Response::new(convert::check_answer_out(&answer)))
+        let asked = convert::decode_row_check_request(request.into_inner());
+        let (table, question) = asked.map_err(|bad| malformed_status(&bad))?;
+        let answer = self.host.check_rows(&table, question).await;
+        let answer = answer.map_err(|refusal| refusal_status(&refusal))?;
+        Ok(Response::new(convert::encode_check_answer(&answer)))
     }
 
     async fn vouch(&self, request: Request<wire::VouchRequest>) -> Reply<wire::VouchReply> {
         let from = caller(&request)?;
-        let claim = convert::claim(request.into_inner()).map_err(|bad| malformed(&bad))?;
+        let claim =
+            convert::decode_claim(request.into_inner()).map_err(|bad| malformed_status(&bad))?;
         let answer = self.host.vouch(from, claim).await;
-        let run = answer.map_err(|refusal| refused(&refusal))?;
+        let run = answer.map_err(|refusal| refusal_status(&refusal))?;
         Ok(Response::new(wire::VouchReply { run }))
     }
 
@@ -260,10 +269,10 @@ impl wire::mesh_server::Mesh for MeshService {
         request: Request<wire::SchemaLeaseRequest>,
     ) -> Reply<wire::SchemaLeaseReply> {
         let from = caller(&request)?;
-        let ask =
-            convert::decode_schema_request(request.into_inner()).map_err(|bad| malformed(&bad))?;
-        let answer = self.host.schema_lease(from, ask).await;
-        let answer = answer.map_err(|refusal| refused(&refusal))?;
+        let question = convert::decode_schema_request(request.into_inner())
+            .map_err(|bad| malformed_status(&bad))?;
+        let answer = self.host.schema_lease(from, question).await;
+        let answer = answer.map_err(|refusal| refusal_status(&refusal))?;
         Ok(Response::new(convert::encode_schema_answer(&answer)))
     }
 
@@ -272,10 +281,10 @@ impl wire::mesh_server::Mesh for MeshService {
         request: Request<wire::HomeLeaseRequest>,
     ) -> Reply<wire::HomeLeaseReply> {
         let from = caller(&request)?;
-        let (ask, mode) =
-            convert::decode_home_request(request.get_ref()).map_err(|bad| malformed(&bad))?;
-        let answer = self.host.home_lease(from, ask, mode).await;
-        let answer = answer.map_err(|refusal| refused(&refusal))?;
+        let (question, mode) = convert::decode_home_request(request.get_ref())
+            .map_err(|bad| malformed_status(&bad))?;
+        let answer = self.host.home_lease(from, question, mode).await;
+        let answer = answer.map_err(|refusal| refusal_status(&refusal))?;
         Ok(Response::new(convert::encode_home_answer(answer)))
     }
 
@@ -284,11 +293,12 @@ impl wire::mesh_server::Mesh for MeshService {
         request: Request<wire::MoveHomeRequest>,
     ) -> Reply<wire::MoveHomeReply> {
         caller(&request)?;
-        let to = convert::node("to", &request.get_ref().to).map_err(|bad| malformed(&bad))?;
+        let to = convert::decode_node("to", &request.get_ref().to)
+            .map_err(|bad| malformed_status(&bad))?;
         self.host
             .move_home(to)
             .await
-            .map_err(|refusal| refused(&refusal))?;
+            .map_err(|refusal| refusal_status(&refusal))?;
         Ok(Response::new(wire::MoveHomeReply {}))
     }
 
@@ -297,23 +307,24 @@ impl wire::mesh_server::Mesh for MeshService {
         request: Request<wire::ConfigureRequest>,
     ) -> Reply<wire::ConfigureReply> {
         caller(&request)?;
-        let ask = convert::config_request(request.into_inner()).map_err(|bad| malformed(&bad))?;
-        let applied = self.host.configure(ask).await;
+        let question = convert::decode_config_request(request.into_inner())
+            .map_err(|bad| malformed_status(&bad))?;
+        let applied = self.host.configure(question).await;
         let cut = |it: Refusal| {
-            refused(&Refusal::new(
+            refusal_status(&Refusal::new(
                 &it.code,
                 &convert::text_of_refusal(&it.message),
             ))
         };
-        Ok(Response::new(convert::applied_config_out(
+        Ok(Response::new(convert::encode_applied_config(
             &applied.map_err(cut)?,
         )))
     }
 
     async fn silence(&self, request: Request<wire::SilenceRequest>) -> Reply<wire::SilenceReply> {
         caller(&request)?;
-        let member =
-            convert::node("member", &request.get_ref().member).map_err(|bad| malformed(&bad))?;
+        let member = convert::decode_node("member", &request.get_ref().member)
+            .map_err(|bad| malformed_status(&bad))?;
         let is_silent = self.host.is_silent(member).await;
         Ok(Response::new(wire::SilenceReply { is_silent }))
     }

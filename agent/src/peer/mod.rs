@@ -20,7 +20,7 @@ pub use connect::ConnectError;
 pub use convert::BadMessage;
 pub use pairing::{PairingClient, PairingError};
 pub use peers::{PeerError, Peers};
-pub use server::{ServeError, serve};
+pub use server::{ServeError, serve_peers};
 pub use types::{
     AuthorityAnswer, CatalogAnswer, CatalogTable, CheckAnswer, CompareAnswer, ConfigRequest,
     Enrolled, KeylessAnswer, KeylessCheckRequest, KeysAnswer, MembershipAnswer, MembershipQuestion,

@@ -4,7 +4,7 @@
 //! Must not retry: the loop that calls looks again anyway, and knows better when.
 
 use super::ANSWER_BYTES_MAX;
-use super::connect::{ConnectError, connect};
+use super::connect::{ConnectError, connect_tls};
 use super::convert::{self, BadMessage};
 use super::mesh::refusal_of;
 use super::types::{
@@ -163,7 +163,7 @@ impl Peers {
                     cluster: enrolment.name.cluster,
                     node: to.0,
                 };
-                let channel = open(self.credentials.clone(), expected, to.1, to.2);
+                let channel = open_channel(self.credentials.clone(), expected, to.1, to.2);
                 let pooled = Pooled {
                     channel: channel.clone(),
                     serial: installed.serial,
@@ -179,23 +179,23 @@ impl Peers {
     async fn call<T>(
         &self,
         (node, address): (NodeId, SocketAddr),
-        patience: Duration,
+        time_limit: Duration,
         call: impl AsyncFnOnce(Stub) -> Result<Response<T>, Status>,
     ) -> Result<T, PeerError> {
         let by = ProvenBy::Authority;
-        self.call_by((node, address, by), patience, call).await
+        self.call_by((node, address, by), time_limit, call).await
     }
 
     async fn call_by<T>(
         &self,
         to: Destination,
-        patience: Duration,
+        time_limit: Duration,
         call: impl AsyncFnOnce(Stub) -> Result<Response<T>, Status>,
     ) -> Result<T, PeerError> {
         let (stub, address) = (self.stub(to)?, to.1);
-        match timeout(patience, call(stub)).await {
+        match timeout(time_limit, call(stub)).await {
             Ok(Ok(response)) => Ok(response.into_inner()),
-            Ok(Err(status)) => Err(failure(address, &status)),
+            Ok(Err(status)) => Err(classify_failure(address, &status)),
             Err(_) => Err(PeerError::TimedOut(address)),
         }
     }
@@ -209,7 +209,7 @@ impl Peers {
         offer: Roster,
     ) -> Result<(Roster, Vec<NodeId>), PeerError> {
         let request = wire::ExchangeRequest {
-            have: convert::versions_out(&have),
+            have: convert::encode_versions(&have),
             offer: Some(convert::encode_roster(&offer)),
         };
         let again = request.clone();
@@ -223,7 +223,10 @@ impl Peers {
             }
             reply => reply?,
         };
-        let want = reply.want.iter().map(|bytes| convert::node("want", bytes));
+        let want = reply
+            .want
+            .iter()
+            .map(|bytes| convert::decode_node("want", bytes));
         Ok((
             convert::decode_roster(reply.roster)?,
             want.collect::<Result<_, _>>()?,
@@ -237,7 +240,7 @@ impl Peers {
         address: SocketAddr,
     ) -> Result<CatalogAnswer, PeerError> {
         let call = async |mut stub: Stub| stub.fetch_catalog(wire::CatalogRequest {}).await;
-        Ok(convert::catalog(
+        Ok(convert::decode_catalog(
             self.call((node, address), CALL_TIMEOUT, call).await?,
         )?)
     }
@@ -274,11 +277,11 @@ impl Peers {
         &self,
         node: NodeId,
         address: SocketAddr,
-        ask: &MembershipRequest,
+        question: &MembershipRequest,
         keys: Option<&SentKeys>,
     ) -> Result<MembershipAnswer, PeerError> {
-        let mut request = convert::encode_membership_request(ask);
-        request.keys = keys.map(convert::sent_keys_out);
+        let mut request = convert::encode_membership_request(question);
+        request.keys = keys.map(convert::encode_sent_keys);
         let call = async |mut stub: Stub| stub.change_members(request).await;
         Ok(convert::decode_membership_answer(
             self.call((node, address), LEASE_TIMEOUT, call).await?,
@@ -297,7 +300,7 @@ impl Peers {
         };
         let to = (node, address, ProvenBy::KnownKey);
         let call = async |mut stub: Stub| stub.fetch_keys(request).await;
-        Ok(convert::keys_answer(
+        Ok(convert::decode_keys_answer(
             self.call_by(to, CALL_TIMEOUT, call).await?,
         )?)
     }
@@ -309,9 +312,9 @@ impl Peers {
         address: SocketAddr,
         ours: &BTreeMap<TokenId, TokenEntry>,
     ) -> Result<BTreeMap<TokenId, TokenEntry>, PeerError> {
-        let request = convert::tokens_out(ours);
+        let request = convert::encode_tokens(ours);
         let call = async |mut stub: Stub| stub.exchange_tokens(request).await;
-        Ok(convert::tokens(
+        Ok(convert::decode_tokens(
             self.call((node, address), CALL_TIMEOUT, call).await?,
         )?)
     }
@@ -343,9 +346,9 @@ impl Peers {
         &self,
         node: NodeId,
         address: SocketAddr,
-        ask: JoinLeaseRequest,
+        question: JoinLeaseRequest,
     ) -> Result<LeaseAnswer, PeerError> {
-        let request = convert::encode_join_lease_request(&ask);
+        let request = convert::encode_join_lease_request(&question);
         let call = async |mut stub: Stub| stub.lease(request).await;
         Ok(convert::decode_lease_answer(
             self.call((node, address), LEASE_TIMEOUT, call).await?,
@@ -357,9 +360,9 @@ impl Peers {
         &self,
         node: NodeId,
         address: SocketAddr,
-        ask: StepRequest,
+        question: StepRequest,
     ) -> Result<StepAnswer, PeerError> {
-        let request = convert::encode_step_request(&ask);
+        let request = convert::encode_step_request(&question);
         let call = async |mut stub: Stub| stub.join_step(request).await;
         Ok(convert::decode_step_answer(
             self.call((node, address), STEP_TIMEOUT, call).await?,
@@ -372,9 +375,9 @@ impl Peers {
         node: NodeId,
         address: SocketAddr,
         table: &str,
-        ask: TableCompareRequest,
+        question: TableCompareRequest,
     ) -> Result<CompareAnswer, PeerError> {
-        let request = convert::table_compare_request_out(table, &ask);
+        let request = convert::encode_table_compare_request(table, &question);
         self.compare_by((node, address), request).await
     }
 
@@ -387,11 +390,11 @@ impl Peers {
         let reply = self.call(member, COMPARE_TIMEOUT, call).await;
         // Whoever doesn't know a kind of question reads it as none.
         if let Err(PeerError::Refused { address, refusal }) = &reply
-            && convert::asks_nothing(refusal)
+            && convert::is_unknown_request(refusal)
         {
             return Err(PeerError::TooOld(*address));
         }
-        Ok(convert::compare_answer(reply?)?)
+        Ok(convert::decode_compare_answer(reply?)?)
     }
 
     /// See [`super::MeshHost::check_rows`].
@@ -400,11 +403,11 @@ impl Peers {
         node: NodeId,
         address: SocketAddr,
         table: &str,
-        ask: RowCheckRequest,
+        question: RowCheckRequest,
     ) -> Result<CheckAnswer, PeerError> {
-        let request = convert::row_check_request_out(table, &ask);
+        let request = convert::encode_row_check_request(table, &question);
         let call = async |mut stub: Stub| stub.check_rows(request).await;
-        Ok(convert::check_answer(
+        Ok(convert::decode_check_answer(
             self.call((node, address), COMPARE_TIMEOUT, call).await?,
         )?)
     }
@@ -416,7 +419,7 @@ impl Peers {
         address: SocketAddr,
         claim: Option<ProcessClaim>,
     ) -> Result<u64, PeerError> {
-        let request = convert::claim_out(claim);
+        let request = convert::encode_claim(claim);
         let call = async |mut stub: Stub| stub.vouch(request).await;
         Ok(self.call((node, address), CALL_TIMEOUT, call).await?.run)
     }
@@ -426,9 +429,9 @@ impl Peers {
         &self,
         node: NodeId,
         address: SocketAddr,
-        ask: &lease::SchemaRequest,
+        question: &lease::SchemaRequest,
     ) -> Result<lease::SchemaResponse, PeerError> {
-        let request = convert::encode_schema_request(ask);
+        let request = convert::encode_schema_request(question);
         let call = async |mut stub: Stub| stub.schema_lease(request).await;
         Ok(convert::decode_schema_answer(
             self.call((node, address), CALL_TIMEOUT, call).await?,
@@ -440,10 +443,10 @@ impl Peers {
         &self,
         node: NodeId,
         address: SocketAddr,
-        ask: home_lease::HomeRequest,
+        question: home_lease::HomeRequest,
         mode: WriteMode,
     ) -> Result<home_lease::HomeResponse, PeerError> {
-        let request = convert::encode_home_request(ask, mode);
+        let request = convert::encode_home_request(question, mode);
         let call = async |mut stub: Stub| stub.home_lease(request).await;
         Ok(convert::decode_home_answer(
             self.call((node, address), CALL_TIMEOUT, call).await?,
@@ -456,13 +459,13 @@ impl Peers {
         node: NodeId,
         address: SocketAddr,
         to: NodeId,
-        patience: Duration,
+        time_limit: Duration,
     ) -> Result<(), PeerError> {
         let request = wire::MoveHomeRequest {
-            to: convert::node_out(to),
+            to: convert::encode_node(to),
         };
         let call = async |mut stub: Stub| stub.move_home(request).await;
-        self.call((node, address), patience, call).await.map(drop)
+        self.call((node, address), time_limit, call).await.map(drop)
     }
 
     /// See [`super::MeshHost::configure`].
@@ -470,17 +473,17 @@ impl Peers {
         &self,
         node: NodeId,
         address: SocketAddr,
-        ask: &ConfigRequest,
+        question: &ConfigRequest,
     ) -> Result<AppliedConfig, PeerError> {
-        let patience = match ask {
+        let time_limit = match question {
             ConfigRequest::State => LEASE_TIMEOUT,
             ConfigRequest::Check(_) => STEP_TIMEOUT,
             ConfigRequest::Restart => RESTART_TIMEOUT,
         };
-        let request = convert::config_request_out(ask);
+        let request = convert::encode_config_request(question);
         let call = async |mut stub: Stub| stub.configure(request).await;
-        Ok(convert::applied_config(
-            self.call((node, address), patience, call).await?,
+        Ok(convert::decode_applied_config(
+            self.call((node, address), time_limit, call).await?,
         )?)
     }
 
@@ -492,7 +495,7 @@ impl Peers {
         member: NodeId,
     ) -> Result<bool, PeerError> {
         let request = wire::SilenceRequest {
-            member: convert::node_out(member),
+            member: convert::encode_node(member),
         };
         let call = async |mut stub: Stub| stub.silence(request).await;
         Ok(self
@@ -517,7 +520,7 @@ impl Peers {
 }
 
 /// A channel that connects when it is used, and again when it broke.
-fn open(
+fn open_channel(
     credentials: Arc<Credentials>,
     expected: PeerName,
     address: SocketAddr,
@@ -526,7 +529,7 @@ fn open(
     let connector = tower::service_fn(move |_: http::Uri| {
         let credentials = credentials.clone();
         async move {
-            reach(&credentials, expected, address, by)
+            connect_to_node(&credentials, expected, address, by)
                 .await
                 .map(TokioIo::new)
         }
@@ -539,14 +542,14 @@ fn open(
 }
 
 /// Connects, and hands the connection on only if it ends at the node that was meant.
-async fn reach(
+async fn connect_to_node(
     credentials: &Credentials,
     expected: PeerName,
     address: SocketAddr,
     by: ProvenBy,
 ) -> Result<TlsStream<TcpStream>, PeerError> {
     let own = credentials.current();
-    let connection = connect(&own, address).await?;
+    let connection = connect_tls(&own, address).await?;
     let unproven = |why| PeerError::Unproven { address, why };
     let proven = credentials.judge_server(&own, &connection.certificate);
     let proven = proven.map_err(unproven)?;
@@ -581,7 +584,7 @@ fn by_other_keys(error: &PeerError) -> bool {
     clippy::wildcard_enum_match_arm,
     reason = "every other code is a broken connection"
 )]
-fn failure(address: SocketAddr, status: &Status) -> PeerError {
+fn classify_failure(address: SocketAddr, status: &Status) -> PeerError {
     let mut source = status.source();
     while let Some(error) = source {
         if let Some(failure) = error.downcast_ref::<PeerError>() {

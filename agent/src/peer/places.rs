@@ -63,7 +63,7 @@ impl Holder {
 }
 
 #[derive(Debug)]
-struct Taken {
+struct IssuedPermit {
     number: u64,
     holder: Holder,
     since: Mono,
@@ -72,15 +72,15 @@ struct Taken {
 }
 
 #[derive(Debug, Default)]
-struct Book {
+struct PermitTable {
     last_number: u64,
-    taken: Vec<Taken>,
+    taken: Vec<IssuedPermit>,
 }
 
 /// All places.
 pub(super) struct ConnectionLimiter {
     clocks: Clocks,
-    book: Mutex<Book>,
+    book: Mutex<PermitTable>,
 }
 
 impl ConnectionLimiter {
@@ -89,24 +89,24 @@ impl ConnectionLimiter {
         Arc::new(ConnectionLimiter { clocks, book })
     }
 
-    fn lock(&self) -> MutexGuard<'_, Book> {
+    fn lock(&self) -> MutexGuard<'_, PermitTable> {
         self.book.lock()
     }
 
     /// A place for one connection, unless the holder has all it may have.
-    pub(super) fn take(self: &Arc<ConnectionLimiter>, holder: Holder) -> Option<ConnectionPlace> {
+    pub(super) fn take(self: &Arc<ConnectionLimiter>, holder: Holder) -> Option<ConnectionPermit> {
         let number = self.lock().take(holder, self.clocks.mono())?;
-        let places = Arc::clone(self);
-        Some(ConnectionPlace { places, number })
+        let limiter = Arc::clone(self);
+        Some(ConnectionPermit { limiter, number })
     }
 }
 
-impl Book {
+impl PermitTable {
     fn take(&mut self, holder: Holder, now: Mono) -> Option<u64> {
         self.taken
-            .retain(|place| !place.ended || now.since(place.since) < TAKEN_MIN);
+            .retain(|permit| !permit.ended || now.since(permit.since) < TAKEN_MIN);
         let count = |counts: &dyn Fn(Holder) -> bool| {
-            let holders = self.taken.iter().map(|place| place.holder);
+            let holders = self.taken.iter().map(|permit| permit.holder);
             holders.filter(|holder| counts(*holder)).count()
         };
         let full = count(&|other| other == holder) >= holder.places_max()
@@ -115,7 +115,7 @@ impl Book {
             return None;
         }
         self.last_number += 1;
-        self.taken.push(Taken {
+        self.taken.push(IssuedPermit {
             number: self.last_number,
             holder,
             since: now,
@@ -125,21 +125,21 @@ impl Book {
     }
 
     fn end(&mut self, number: u64) {
-        if let Some(place) = self.taken.iter_mut().find(|place| place.number == number) {
-            place.ended = true;
+        if let Some(permit) = self.taken.iter_mut().find(|permit| permit.number == number) {
+            permit.ended = true;
         }
     }
 }
 
 /// One place, given back when it is dropped.
-pub(super) struct ConnectionPlace {
-    places: Arc<ConnectionLimiter>,
+pub(super) struct ConnectionPermit {
+    limiter: Arc<ConnectionLimiter>,
     number: u64,
 }
 
-impl Drop for ConnectionPlace {
+impl Drop for ConnectionPermit {
     fn drop(&mut self) {
-        self.places.lock().end(self.number);
+        self.limiter.lock().end(self.number);
     }
 }
 
@@ -153,13 +153,13 @@ mod tests {
         Holder::unproven(address.into(), false)
     }
 
-    fn fill(book: &mut Book, holder: Holder, now: Mono) -> usize {
+    fn fill(book: &mut PermitTable, holder: Holder, now: Mono) -> usize {
         std::iter::from_fn(|| book.take(holder, now)).count()
     }
 
     #[test]
     fn strangers_keep_out_neither_members_nor_each_other_from_one_address() {
-        let mut book = Book::default();
+        let mut book = PermitTable::default();
         assert_eq!(fill(&mut book, stranger(1), Mono(0)), ADDRESS_MAX);
         assert_eq!(fill(&mut book, stranger(2), Mono(0)), ADDRESS_MAX);
         let others: usize = (3..100)
@@ -174,7 +174,7 @@ mod tests {
 
     #[test]
     fn a_place_is_free_again_after_a_while() {
-        let mut book = Book::default();
+        let mut book = PermitTable::default();
         let numbers: Vec<u64> = std::iter::from_fn(|| book.take(stranger(1), Mono(0))).collect();
         for number in &numbers {
             book.end(*number);

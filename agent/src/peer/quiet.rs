@@ -15,16 +15,16 @@ const PAUSE: Duration = Duration::from_secs(60);
 const LINES_MAX: usize = 256;
 
 /// Remembers what was said lately, by address and kind.
-pub(super) struct Quiet {
+pub(super) struct WarningThrottle {
     clocks: Clocks,
-    said: Mutex<BTreeMap<(IpAddr, String), Mono>>,
+    warned: Mutex<BTreeMap<(IpAddr, String), Mono>>,
 }
 
-impl Quiet {
-    pub(super) fn new(clocks: Clocks) -> Quiet {
-        Quiet {
+impl WarningThrottle {
+    pub(super) fn new(clocks: Clocks) -> WarningThrottle {
+        WarningThrottle {
             clocks,
-            said: Mutex::new(BTreeMap::new()),
+            warned: Mutex::new(BTreeMap::new()),
         }
     }
 
@@ -36,7 +36,7 @@ impl Quiet {
     }
 
     fn due(&self, address: IpAddr, kind: &str, now: Mono) -> bool {
-        let mut said = self.said.lock();
+        let mut said = self.warned.lock();
         said.retain(|_, at| now.since(*at) < PAUSE);
         let key = (address, kind.to_owned());
         if said.contains_key(&key) || said.len() >= LINES_MAX {
@@ -54,7 +54,7 @@ mod tests {
 
     #[test]
     fn the_same_is_said_once_a_minute_and_floods_are_left_out() {
-        let quiet = Quiet::new(Clocks::start());
+        let quiet = WarningThrottle::new(Clocks::start());
         let address = |n: u32| IpAddr::V4(Ipv4Addr::from(n));
         let start = Mono(1_000);
         assert!(quiet.due(address(1), "a", start));

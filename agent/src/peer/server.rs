@@ -5,7 +5,7 @@
 use super::listener::Acceptor;
 use super::mesh::{Guard, MeshService};
 use super::pairing::Pairing;
-use super::quiet::Quiet;
+use super::quiet::WarningThrottle;
 use super::types::{MeshHost, PairingHost};
 use super::{MESSAGE_BYTES_MAX, QUESTION_BYTES_MAX};
 use crate::trust::Credentials;
@@ -45,14 +45,14 @@ const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct ServeError(#[from] tonic::transport::Error);
 
 /// Serves pairing and mesh on `listener` until `shutdown` is ready.
-pub async fn serve(
+pub async fn serve_peers(
     listener: TcpListener,
     credentials: Arc<Credentials>,
     pairing_host: Arc<dyn PairingHost>,
     mesh_host: Arc<dyn MeshHost>,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), ServeError> {
-    let quiet = Arc::new(Quiet::new(credentials.clocks()));
+    let quiet = Arc::new(WarningThrottle::new(credentials.clocks()));
     let pairing = Pairing {
         host: pairing_host,
         credentials: credentials.clone(),
@@ -78,7 +78,11 @@ pub async fn serve(
         .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL))
         .http2_keepalive_timeout(Some(KEEP_ALIVE_TIMEOUT))
         .timeout(CALL_TIMEOUT)
-        .serve_with_incoming_shutdown(services, ReceiverStream::new(connections), told(stopped));
+        .serve_with_incoming_shutdown(
+            services,
+            ReceiverStream::new(connections),
+            await_stop(stopped),
+        );
     let mut served = pin!(served);
     let expects = Box::new(move |address| mesh_host.expects(address));
     let accepting = Acceptor::new(credentials, quiet, expects).accept(listener, taken);
@@ -95,7 +99,7 @@ pub async fn serve(
     }
 }
 
-async fn told(mut stopped: watch::Receiver<bool>) {
+async fn await_stop(mut stopped: watch::Receiver<bool>) {
     // An error means that the sender is gone, which is the end as well.
     let _ = stopped.wait_for(|stop| *stop).await;
 }
@@ -127,18 +131,18 @@ impl Service<http::Request<Body>> for Services {
         } else if service == <MeshServer<MeshService> as NamedService>::NAME {
             match self.guard.admit(method, request.extensions_mut()) {
                 Ok(()) => self.mesh.call(request),
-                Err(status) => refuse(request, status),
+                Err(status) => refuse_unread(request, status),
             }
         } else {
             let text = "there is no such service on this port";
-            refuse(request, tonic::Status::unimplemented(text))
+            refuse_unread(request, tonic::Status::unimplemented(text))
         }
     }
 }
 
 /// Answers without looking at the request. What comes of it is dropped piece by piece: an answer
 /// before its end would break off the call, and a client may then miss why.
-fn refuse(
+fn refuse_unread(
     request: http::Request<Body>,
     status: tonic::Status,
 ) -> BoxFuture<http::Response<Body>, Infallible> {

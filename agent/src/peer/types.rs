@@ -187,13 +187,13 @@ pub enum TableCompareRequest {
     /// The rows of a small range.
     Rows(Range),
     /// The rows with these keys.
-    Look(Vec<Key>),
+    HashesByKey(Vec<Key>),
     /// Write a heartbeat.
     Beat,
     /// Tell the heartbeats that have arrived.
     Heartbeats,
     /// Pieces of the structure behind one of them: of these tables, or of all.
-    Pieces(Vec<String>, Option<ObjectName>),
+    Objects(Vec<String>, Option<ObjectName>),
     /// These pieces, with so many characters of their definitions.
     Definitions(Vec<ObjectName>, u32),
     /// Rows of a range that refer to nothing.
@@ -222,7 +222,7 @@ pub enum CompareAnswer {
     /// The newest number of each node.
     Heartbeats(BTreeMap<NodeId, u64>),
     /// Pieces with their hashes, and whether there are more.
-    Pieces(ObjectPage),
+    Objects(ObjectPage),
     /// Pieces as far as they are there.
     Definitions(BTreeMap<ObjectName, Definition>),
     /// Rows that refer to nothing, by foreign key.
@@ -239,7 +239,7 @@ pub enum CompareAnswer {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RowCheckRequest {
     /// What it knows of these keys.
-    Look(Vec<Key>),
+    States(Vec<Key>),
     /// The same, but it need not read its latest deletes if it has all these rows.
     Versions(Vec<Key>),
     /// All keys that begin like these.
@@ -290,7 +290,7 @@ pub enum CheckAnswer {
     /// See [`KeylessCheckRequest`].
     Keyless(KeylessAnswer),
     /// What it knows, and when it looked.
-    Seen(ReadTime, Vec<RowState>),
+    States(ReadTime, Vec<RowState>),
     /// The keys.
     Keys(BTreeSet<Key>),
     /// What they contain, as far as the versions are still there.
@@ -376,7 +376,7 @@ pub trait MeshHost: Send + Sync + 'static {
     async fn membership(
         &self,
         from: NodeId,
-        ask: MembershipRequest,
+        request: MembershipRequest,
         keys: Option<SentKeys>,
     ) -> Result<MembershipAnswer, Refusal>;
 
@@ -394,20 +394,24 @@ pub trait MeshHost: Send + Sync + 'static {
     async fn authority(&self, from: NodeId) -> Result<AuthorityAnswer, Refusal>;
 
     /// A joiner's lease.
-    async fn lease(&self, from: NodeId, ask: JoinLeaseRequest) -> Result<LeaseAnswer, Refusal>;
+    async fn lease(&self, from: NodeId, request: JoinLeaseRequest) -> Result<LeaseAnswer, Refusal>;
 
     /// One step of a join.
-    async fn join_step(&self, from: NodeId, ask: StepRequest) -> Result<StepAnswer, Refusal>;
+    async fn join_step(&self, from: NodeId, request: StepRequest) -> Result<StepAnswer, Refusal>;
 
     /// Hashes rows of a table, or does this node's part of a fence.
     async fn compare(
         &self,
         table: &str,
-        ask: TableCompareRequest,
+        request: TableCompareRequest,
     ) -> Result<CompareAnswer, Refusal>;
 
     /// Looks at rows that may differ, or repairs them.
-    async fn check_rows(&self, table: &str, ask: RowCheckRequest) -> Result<CheckAnswer, Refusal>;
+    async fn check_rows(
+        &self,
+        table: &str,
+        request: RowCheckRequest,
+    ) -> Result<CheckAnswer, Refusal>;
 
     /// Answers with the run of this agent. Refuses a claim when another run of the same node answers
     /// where that node was last known to be.
@@ -417,14 +421,14 @@ pub trait MeshHost: Send + Sync + 'static {
     async fn schema_lease(
         &self,
         from: NodeId,
-        ask: lease::SchemaRequest,
+        request: lease::SchemaRequest,
     ) -> Result<lease::SchemaResponse, Refusal>;
 
     /// A request in the election of the home, of a member with this `writes.mode`.
     async fn home_lease(
         &self,
         from: NodeId,
-        ask: home_lease::HomeRequest,
+        request: home_lease::HomeRequest,
         mode: WriteMode,
     ) -> Result<home_lease::HomeResponse, Refusal>;
 
@@ -432,7 +436,7 @@ pub trait MeshHost: Send + Sync + 'static {
     async fn move_home(&self, to: NodeId) -> Result<(), Refusal>;
 
     /// Does what is asked about the settings, and returns how far they are applied.
-    async fn configure(&self, ask: ConfigRequest) -> Result<AppliedConfig, Refusal>;
+    async fn configure(&self, request: ConfigRequest) -> Result<AppliedConfig, Refusal>;
 
     /// Has this node not heard `member` for so long that a new machine may replace it?
     async fn is_silent(&self, member: NodeId) -> bool;

@@ -111,7 +111,7 @@ impl Authority {
         }
         let parsed: Vec<_> = certificates
             .iter()
-            .map(|der| names::parse(der))
+            .map(|der| names::parse_certificate(der))
             .collect::<Result<_, _>>()
             .map_err(|_| Organisation("a certificate in it is damaged or too large"))?;
         let of_key = |ca: &&X509Certificate<'_>| {
@@ -152,7 +152,7 @@ impl Authority {
     fn self_signed(params: CertificateParams, key: KeyPair) -> Result<Authority, AuthorityError> {
         let certificate = params.self_signed(&key)?.der().clone();
         // What members can't read back would be a CA that only this node has.
-        names::parse(&certificate)?;
+        names::parse_certificate(&certificate)?;
         Ok(Authority {
             certificate,
             issuer: Issuer::new(params, key),
@@ -161,7 +161,7 @@ impl Authority {
 
     /// The CA from its parts, as a member sends them. They must fit one another.
     pub fn from_parts(key_pkcs8: &[u8], ca_der: &[u8]) -> Result<Authority, AuthorityError> {
-        let parsed = names::parse(ca_der)?;
+        let parsed = names::parse_certificate(ca_der)?;
         let pkcs8 = PrivatePkcs8KeyDer::from(key_pkcs8);
         let key = KeyPair::from_pkcs8_der_and_sign_algo(&pkcs8, &rcgen::PKCS_ECDSA_P256_SHA256)
             .map_err(|_| AuthorityError::Damaged)?;
@@ -213,7 +213,9 @@ impl Authority {
 
     /// When it was made.
     pub fn made_at(&self) -> Result<Wall, AuthorityError> {
-        let not_before = names::parse(&self.certificate)?.validity().not_before;
+        let not_before = names::parse_certificate(&self.certificate)?
+            .validity()
+            .not_before;
         let backdated = i64::try_from(BACKDATED.as_secs()).unwrap_or(0);
         let made = not_before.timestamp().saturating_add(backdated);
         Ok(Wall(made.saturating_mul(1_000)))
@@ -274,7 +276,7 @@ impl Authority {
         ];
         params.use_authority_key_identifier_extension = true;
         params.serial_number = Some(random_serial()?);
-        set_life(&mut params, now, CERTIFICATE_LIFETIME);
+        set_lifecycle(&mut params, now, CERTIFICATE_LIFETIME);
         Ok(params.signed_by(&key, &self.issuer)?.der().clone())
     }
 }
@@ -301,7 +303,7 @@ fn as_ca(
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(below));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     params.serial_number = Some(random_serial()?);
-    set_life(&mut params, now, CA_LIFETIME);
+    set_lifecycle(&mut params, now, CA_LIFETIME);
     Ok(params)
 }
 
@@ -348,11 +350,11 @@ fn same_name(name: &X509Name<'_>) -> Result<DistinguishedName, AuthorityError> {
     Ok(same)
 }
 
-fn set_life(params: &mut CertificateParams, now: Wall, life: Duration) {
+fn set_lifecycle(params: &mut CertificateParams, now: Wall, lifetime: Duration) {
     let since_epoch = Duration::from_millis(u64::try_from(now.0).unwrap_or(0));
     let epoch = rcgen::date_time_ymd(1970, 1, 1);
     params.not_before = epoch + since_epoch.saturating_sub(BACKDATED);
-    params.not_after = epoch + since_epoch.saturating_add(life);
+    params.not_after = epoch + since_epoch.saturating_add(lifetime);
 }
 
 fn random_serial() -> Result<SerialNumber, AuthorityError> {
@@ -435,13 +437,13 @@ mod tests {
         let request = csr(&node_params(NODE).unwrap(), &key);
         let authority = authority();
         let der = authority.issue(&request, CLUSTER, NODE, NOW).unwrap();
-        let certificate = names::parse(&der).unwrap();
+        let certificate = names::parse_certificate(&der).unwrap();
         let name = PeerName {
             cluster: CLUSTER,
             node: NODE,
         };
         assert_eq!(names::peer_name(&certificate), Ok(name));
-        let ca = names::parse(authority.ca_der()).unwrap();
+        let ca = names::parse_certificate(authority.ca_der()).unwrap();
         certificate.verify_signature(Some(ca.public_key())).unwrap();
         assert_eq!(ca.subject().to_string(), format!("O={CLUSTER}, CN=pgaa"));
         let validity = certificate.validity();
@@ -453,7 +455,7 @@ mod tests {
         assert!(!certificate.is_ca());
         let other = authority.issue(&request, CLUSTER, NODE, NOW).unwrap();
         assert_ne!(
-            names::parse(&other).unwrap().raw_serial(),
+            names::parse_certificate(&other).unwrap().raw_serial(),
             certificate.raw_serial()
         );
     }
@@ -471,19 +473,20 @@ mod tests {
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, "Data");
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-        set_life(&mut params, NOW, CA_LIFETIME);
+        set_lifecycle(&mut params, NOW, CA_LIFETIME);
         let signed = params.signed_by(&key, &root.issuer).unwrap();
         let text = file(&key, &[signed.der(), root.ca_der()]);
         let ca = Authority::of_organisation(text.as_bytes(), NOW).unwrap();
         assert!(!ca.is_own() && authority().is_own());
         let chain = names::chain_of(ca.ca_der()).unwrap();
         assert_eq!(chain, [signed.der().clone()], "without the root");
-        let [own, theirs] = [ca.ca_der(), signed.der()].map(|der| names::parse(der).unwrap());
+        let [own, theirs] =
+            [ca.ca_der(), signed.der()].map(|der| names::parse_certificate(der).unwrap());
         assert_eq!(own.subject().as_raw(), theirs.subject().as_raw());
         assert!(own.verify_signature(None).is_ok(), "it is a root itself");
         let node = csr(&node_params(NODE).unwrap(), &KeyPair::generate().unwrap());
         let issued = ca.issue(&node, CLUSTER, NODE, NOW).unwrap();
-        let issued = names::parse(&issued).unwrap();
+        let issued = names::parse_certificate(&issued).unwrap();
         assert!(issued.verify_signature(Some(theirs.public_key())).is_ok());
 
         let refused = |text: &str, why: &str| {
@@ -517,7 +520,7 @@ mod tests {
             .issue_named(&request, CLUSTER, NODE, NOW, &names)
             .unwrap();
         assert_eq!(names::reached_by(&own), names);
-        assert!(names::peer_name(&names::parse(&own).unwrap()).is_ok());
+        assert!(names::peer_name(&names::parse_certificate(&own).unwrap()).is_ok());
         let plain = authority.issue(&request, CLUSTER, NODE, NOW).unwrap();
         assert!(names::reached_by(&plain).is_empty());
     }
@@ -576,8 +579,8 @@ mod tests {
         let key = KeyPair::generate().unwrap();
         let request = csr(&node_params(NODE).unwrap(), &key);
         let der = loaded.issue(&request, CLUSTER, NODE, NOW).unwrap();
-        let ca = names::parse(first.ca_der()).unwrap();
-        names::parse(&der)
+        let ca = names::parse_certificate(first.ca_der()).unwrap();
+        names::parse_certificate(&der)
             .unwrap()
             .verify_signature(Some(ca.public_key()))
             .unwrap();

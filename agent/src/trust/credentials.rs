@@ -169,7 +169,7 @@ impl Credentials {
     }
 
     /// Takes the keys by which members are known although another CA has signed their certificate.
-    pub fn know(&self, keys: BTreeMap<NodeId, KeyPrint>) {
+    pub fn set_known_keys(&self, keys: BTreeMap<NodeId, KeyPrint>) {
         *self.known.write() = keys;
     }
 
@@ -202,7 +202,8 @@ impl Credentials {
         why: Unproven,
     ) -> Result<Proven, Unproven> {
         let certificate = certificate.filter(|_| why == Unproven::OtherAuthority);
-        let name = certificate.and_then(|der| names::peer_name(&names::parse(der).ok()?).ok());
+        let name =
+            certificate.and_then(|der| names::peer_name(&names::parse_certificate(der).ok()?).ok());
         let (certificate, name) = certificate.zip(name).ok_or(why)?;
         let known = self.known.read();
         let key = known.get(&name.node).copied();
@@ -321,7 +322,7 @@ impl Credentials {
             cluster,
             node: self.node,
         };
-        if !fits(&certificate, &self.key) {
+        if !matches_key(&certificate, &self.key) {
             return Err(CredentialsError::Unfit("it certifies another key"));
         }
         let stored = CertificateFiles { certificate, ca };
@@ -361,11 +362,11 @@ impl CertificateFiles {
     ) -> Result<CertificateFiles, CredentialsError> {
         let damaged = || CredentialsError::Damaged(files.certificate.clone());
         // Behind it there may be others, for applications.
-        let certificate = certificates(text).and_then(|found| found.into_iter().next());
+        let certificate = parse_certificates(text).and_then(|found| found.into_iter().next());
         let certificate = certificate
-            .filter(|der| fits(der, key))
+            .filter(|der| matches_key(der, key))
             .ok_or_else(damaged)?;
-        let ca = durable::read(&files.ca)?.and_then(|text| certificates(&text));
+        let ca = durable::read(&files.ca)?.and_then(|text| parse_certificates(&text));
         let ca = ca.ok_or_else(|| CredentialsError::Damaged(files.ca.clone()))?;
         Ok(CertificateFiles { certificate, ca })
     }
@@ -399,12 +400,12 @@ impl CertificateFiles {
     /// The membership that the certificate states, if one of the CAs signed it for `node`. Says
     /// nothing of its dates: a node that was switched off for months is still a member.
     fn enrolment(&self, node: NodeId) -> Option<Enrolment> {
-        let certificate = names::parse(&self.certificate).ok()?;
+        let certificate = names::parse_certificate(&self.certificate).ok()?;
         let name = names::peer_name(&certificate)
             .ok()
             .filter(|name| name.node == node)?;
         let signed_by = |ca: &CertificateDer<'_>| {
-            names::parse(ca).is_ok_and(|ca| {
+            names::parse_certificate(ca).is_ok_and(|ca| {
                 ca.is_ca() && certificate.verify_signature(Some(ca.public_key())).is_ok()
             })
         };
@@ -422,13 +423,13 @@ impl CertificateFiles {
     }
 }
 
-fn fits(certificate: &CertificateDer<'_>, key: &KeyPair) -> bool {
-    names::parse(certificate).is_ok_and(|parsed| {
+fn matches_key(certificate: &CertificateDer<'_>, key: &KeyPair) -> bool {
+    names::parse_certificate(certificate).is_ok_and(|parsed| {
         parsed.public_key().raw == PublicKeyData::subject_public_key_info(key).as_slice()
     })
 }
 
-fn certificates(text: &[u8]) -> Option<Vec<CertificateDer<'static>>> {
+fn parse_certificates(text: &[u8]) -> Option<Vec<CertificateDer<'static>>> {
     let blocks = pem::parse_many(text).ok()?;
     let certificates: Vec<_> = blocks
         .into_iter()

@@ -37,7 +37,7 @@ pub struct KeySet {
     pub keyring: Keyring,
 }
 
-fn place(state_dir: &Path, ca: KeyPrint) -> PathBuf {
+fn keys_path(state_dir: &Path, ca: KeyPrint) -> PathBuf {
     let name = data_encoding::HEXLOWER.encode(&ca.0);
     state_dir.join(DIRECTORY).join(name)
 }
@@ -52,25 +52,25 @@ impl KeySet {
     }
 
     /// What the CA's key is known by.
-    pub fn print(&self) -> Result<KeyPrint, KeySetError> {
+    pub fn fingerprint(&self) -> Result<KeyPrint, KeySetError> {
         let print = names::certified_key(self.authority.ca_der());
         Ok(print.ok_or(AuthorityError::Damaged)?)
     }
 
     /// Keeps them below `state_dir` until they are needed.
-    pub fn keep(&self, state_dir: &Path) -> Result<(), KeySetError> {
-        let ca = self.print()?;
-        KeySet::mark(state_dir, ca)?;
-        let place = place(state_dir, ca);
-        self.keyring.store(&place)?;
-        self.authority.store(&place)?;
+    pub fn store(&self, state_dir: &Path) -> Result<(), KeySetError> {
+        let ca = self.fingerprint()?;
+        KeySet::mark_pending(state_dir, ca)?;
+        let path = keys_path(state_dir, ca);
+        self.keyring.store(&path)?;
+        self.authority.store(&path)?;
         Ok(())
     }
 
     /// The keys of this CA, if they are kept below `state_dir`.
     pub fn load(state_dir: &Path, ca: KeyPrint) -> Result<Option<KeySet>, KeySetError> {
-        let place = place(state_dir, ca);
-        let (authority, keyring) = (Authority::load(&place)?, Keyring::load(&place)?);
+        let path = keys_path(state_dir, ca);
+        let (authority, keyring) = (Authority::load(&path)?, Keyring::load(&path)?);
         Ok(authority
             .zip(keyring)
             .map(|(authority, keyring)| KeySet { authority, keyring }))
@@ -78,21 +78,21 @@ impl KeySet {
 
     /// Notes that the keys of this CA are to be taken into use: until [`KeySet::discard`] something remains to be
     /// done.
-    pub fn mark(state_dir: &Path, ca: KeyPrint) -> Result<(), DurableError> {
+    pub fn mark_pending(state_dir: &Path, ca: KeyPrint) -> Result<(), DurableError> {
         durable::make_directory(&state_dir.join(DIRECTORY), 0o700)?;
-        durable::make_directory(&place(state_dir, ca), 0o700)
+        durable::make_directory(&keys_path(state_dir, ca), 0o700)
     }
 
     /// Does something remain to be done about the keys of this CA?
     #[must_use]
     pub fn is_marked(state_dir: &Path, ca: KeyPrint) -> bool {
-        place(state_dir, ca).exists()
+        keys_path(state_dir, ca).exists()
     }
 
     /// Removes the keys of this CA, once the cluster uses them, with all that were kept before. Later ones stay:
     /// the members may just be deciding on the next change.
     pub fn discard(state_dir: &Path, ca: KeyPrint) -> std::io::Result<()> {
-        let ours = place(state_dir, ca);
+        let ours = keys_path(state_dir, ca);
         let used = std::fs::metadata(&ours)?.modified()?;
         for kept in std::fs::read_dir(state_dir.join(DIRECTORY))? {
             let kept = kept?;
@@ -118,11 +118,11 @@ mod tests {
         let cluster = ClusterId(Uuid::from_u128(7));
         let ca = || Authority::create(cluster, Wall(1_700_000_000_000)).unwrap();
         let keys = KeySet::create(ca(), &before).unwrap();
-        let print = keys.print().unwrap();
+        let print = keys.fingerprint().unwrap();
         assert!(KeySet::load(directory.path(), print).unwrap().is_none());
-        keys.keep(directory.path()).unwrap();
+        keys.store(directory.path()).unwrap();
         let loaded = KeySet::load(directory.path(), print).unwrap().unwrap();
-        assert!(loaded.keyring == keys.keyring && loaded.print().unwrap() == print);
+        assert!(loaded.keyring == keys.keyring && loaded.fingerprint().unwrap() == print);
         let [old, new] = [&before, &keys.keyring].map(|ring| ring.sealing().unwrap());
         assert!(new.id() != old.id() && new.secret() != old.secret());
         assert!(
@@ -131,10 +131,10 @@ mod tests {
         );
         // The next change, while the last one is not finished here.
         let next = KeySet::create(ca(), &keys.keyring).unwrap();
-        next.keep(directory.path()).unwrap();
+        next.store(directory.path()).unwrap();
         KeySet::discard(directory.path(), print).unwrap();
         assert!(!KeySet::is_marked(directory.path(), print));
-        let kept = KeySet::load(directory.path(), next.print().unwrap()).unwrap();
+        let kept = KeySet::load(directory.path(), next.fingerprint().unwrap()).unwrap();
         assert!(kept.unwrap().keyring == next.keyring);
     }
 }

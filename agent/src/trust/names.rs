@@ -67,7 +67,7 @@ pub enum BadCertificate {
 }
 
 /// Parses a certificate of bounded size with nothing after it.
-pub fn parse(der: &[u8]) -> Result<X509Certificate<'_>, BadCertificate> {
+pub fn parse_certificate(der: &[u8]) -> Result<X509Certificate<'_>, BadCertificate> {
     if der.len() > DER_BYTES_MAX {
         return Err(BadCertificate::Form);
     }
@@ -80,7 +80,7 @@ pub fn parse(der: &[u8]) -> Result<X509Certificate<'_>, BadCertificate> {
 /// The key that a certificate is for.
 #[must_use]
 pub fn certified_key(certificate_der: &[u8]) -> Option<KeyPrint> {
-    let certificate = parse(certificate_der).ok()?;
+    let certificate = parse_certificate(certificate_der).ok()?;
     Some(key_print(&certificate.public_key().subject_public_key.data))
 }
 
@@ -90,8 +90,8 @@ pub const CHAIN_OID: [u64; 3] = [2, 25, 7_784_628_172_054_619_320];
 
 /// The content of a certificate's extension.
 #[must_use]
-pub fn extension(certificate_der: &[u8], oid: [u64; 3]) -> Option<&[u8]> {
-    let certificate = parse(certificate_der).ok()?;
+pub fn find_extension(certificate_der: &[u8], oid: [u64; 3]) -> Option<&[u8]> {
+    let certificate = parse_certificate(certificate_der).ok()?;
     let mut extensions = certificate.extensions().iter();
     let found = extensions.find(|it| it.oid.iter().is_some_and(|arcs| arcs.eq(oid)))?;
     Some(found.value)
@@ -114,7 +114,7 @@ pub fn default_names(name: &Name, address: Option<IpAddr>) -> BTreeSet<String> {
 /// its own root.
 #[must_use]
 pub fn chain_of(ca_der: &[u8]) -> Option<Vec<CertificateDer<'static>>> {
-    let (mut rest, mut chain) = (extension(ca_der, CHAIN_OID)?, Vec::new());
+    let (mut rest, mut chain) = (find_extension(ca_der, CHAIN_OID)?, Vec::new());
     while let Ok((behind, _)) = X509Certificate::from_der(rest) {
         let length = rest.len().saturating_sub(behind.len());
         chain.extend(rest.get(..length).map(|der| der.to_vec().into()));
@@ -162,7 +162,7 @@ pub fn peer_name(certificate: &X509Certificate<'_>) -> Result<PeerName, BadCerti
 /// The names and addresses in a certificate by which applications reach its node.
 #[must_use]
 pub fn reached_by(certificate_der: &[u8]) -> BTreeSet<String> {
-    let certificate = parse(certificate_der).ok();
+    let certificate = parse_certificate(certificate_der).ok();
     let names = certificate.as_ref().and_then(|certificate| {
         let extension = certificate.subject_alternative_name().ok()??;
         Some(extension.value.general_names.as_slice())
@@ -229,7 +229,7 @@ mod tests {
     #[test]
     fn garbage_is_no_certificate() {
         for garbage in [&b""[..], b"\x30", b"\x30\x82\xff\xff", &[0x30; 64 * 1024]] {
-            assert_eq!(parse(garbage).err(), Some(BadCertificate::Form));
+            assert_eq!(parse_certificate(garbage).err(), Some(BadCertificate::Form));
         }
     }
 }

@@ -104,7 +104,7 @@ impl TokenEntry {
     }
 
     /// May this machine use it? Without one: may any further machine?
-    fn usable(&self, now: Wall, machine: Option<NodeId>) -> Result<(), TokenRefused> {
+    fn check_usable(&self, now: Wall, machine: Option<NodeId>) -> Result<(), TokenRefused> {
         if self.revoked {
             return Err(TokenRefused::Revoked);
         }
@@ -124,10 +124,10 @@ impl TokenEntry {
     fn merge(&mut self, other: &TokenEntry) -> bool {
         let mut changed = other.revoked && !self.revoked;
         self.revoked |= other.revoked;
-        let earlier = smaller(self.expires_at, other.expires_at);
+        let earlier = stricter_limit(self.expires_at, other.expires_at);
         changed |= earlier != self.expires_at;
         self.expires_at = earlier;
-        let fewer = smaller(self.machines_max, other.machines_max);
+        let fewer = stricter_limit(self.machines_max, other.machines_max);
         changed |= fewer != self.machines_max;
         self.machines_max = fewer;
         for (member, count) in &other.uses {
@@ -141,7 +141,7 @@ impl TokenEntry {
 }
 
 /// The stricter of two limits, each of which may be missing.
-fn smaller<T: Ord>(one: Option<T>, other: Option<T>) -> Option<T> {
+fn stricter_limit<T: Ord>(one: Option<T>, other: Option<T>) -> Option<T> {
     match (one, other) {
         (Some(one), Some(other)) => Some(one.min(other)),
         (one, other) => one.or(other),
@@ -215,7 +215,7 @@ impl Tokens {
         let entry = TokenEntry {
             secret: token.secret.clone(),
             created_at: now,
-            expires_at: Some(after(now, ttl)),
+            expires_at: Some(time_after(now, ttl)),
             revoked: false,
             uses: BTreeMap::new(),
             machines_max,
@@ -251,15 +251,15 @@ impl Tokens {
     }
 
     /// The cluster is founded: tokens without an end get theirs, and are for the expected machines.
-    pub fn founded(&self, now: Wall, expected: &Expected) -> Result<(), TokensError> {
+    pub fn note_founded(&self, now: Wall, expected: &Expected) -> Result<(), TokensError> {
         if self.lock().values().all(|entry| entry.expires_at.is_some()) {
             return Ok(());
         }
         self.change(|entries| {
             let endless = |entry: &&mut TokenEntry| entry.expires_at.is_none();
             for entry in entries.values_mut().filter(endless) {
-                entry.expires_at = Some(after(now, expected.ttl));
-                entry.machines_max = smaller(entry.machines_max, expected.machines_max);
+                entry.expires_at = Some(time_after(now, expected.ttl));
+                entry.machines_max = stricter_limit(entry.machines_max, expected.machines_max);
                 for member in &expected.members {
                     entry.uses.entry(*member).or_default();
                 }
@@ -277,7 +277,7 @@ impl Tokens {
             expires_at: entry.expires_at,
             uses: entry.machines(),
             machines_max: entry.machines_max,
-            refused: entry.usable(now, None).err(),
+            refused: entry.check_usable(now, None).err(),
         };
         self.lock().iter().map(listing).collect()
     }
@@ -307,7 +307,7 @@ impl Tokens {
     pub fn find(&self, id: &TokenId, machine: NodeId, now: Wall) -> Result<Secret, TokenRefused> {
         let entries = self.lock();
         let entry = entries.get(id).ok_or(TokenRefused::Unknown)?;
-        entry.usable(now, Some(machine))?;
+        entry.check_usable(now, Some(machine))?;
         Ok(entry.secret.clone())
     }
 
@@ -356,7 +356,7 @@ impl Tokens {
     }
 }
 
-fn after(now: Wall, by: Duration) -> Wall {
+fn time_after(now: Wall, by: Duration) -> Wall {
     Wall(
         now.0
             .saturating_add(i64::try_from(by.as_millis()).unwrap_or(i64::MAX)),
@@ -408,7 +408,7 @@ mod tests {
         let token = tokens.create(NOW, DAY, None).unwrap();
         let refused = |at| tokens.find(&token.id, MACHINE, at).err();
         assert_eq!(refused(NOW), None);
-        assert_eq!(refused(after(NOW, DAY)), Some(TokenRefused::Expired));
+        assert_eq!(refused(time_after(NOW, DAY)), Some(TokenRefused::Expired));
         tokens.revoke(&token.id).unwrap();
         assert_eq!(refused(NOW), Some(TokenRefused::Revoked));
         let other = TokenId::new("other").unwrap();
@@ -428,14 +428,18 @@ mod tests {
         let token = JoinToken::mint().unwrap();
         tokens.adopt(&token, NOW).unwrap();
         tokens.adopt(&token, NOW).unwrap();
-        let month = after(NOW, 30 * DAY);
+        let month = time_after(NOW, 30 * DAY);
         assert!(tokens.find(&token.id, MACHINE, month).is_ok());
-        tokens.founded(month, &expected(OUTLIVES_FOUNDING)).unwrap();
         tokens
-            .founded(after(month, DAY), &expected(OUTLIVES_FOUNDING))
+            .note_founded(month, &expected(OUTLIVES_FOUNDING))
+            .unwrap();
+        tokens
+            .note_founded(time_after(month, DAY), &expected(OUTLIVES_FOUNDING))
             .unwrap();
         assert_eq!(
-            tokens.find(&token.id, MACHINE, after(month, DAY)).err(),
+            tokens
+                .find(&token.id, MACHINE, time_after(month, DAY))
+                .err(),
             Some(TokenRefused::Expired)
         );
         let forged = JoinToken {
@@ -459,7 +463,7 @@ mod tests {
             machines_max: Some(3),
             ttl: DAY,
         };
-        tokens.founded(NOW, &expected).unwrap();
+        tokens.note_founded(NOW, &expected).unwrap();
         let refused = |machine| tokens.find(&token.id, machine, NOW).err();
         assert_eq!(refused(late), None);
         tokens.count_use(&token.id, late).unwrap();
@@ -483,7 +487,7 @@ mod tests {
             tokens.adopt(&token, NOW).unwrap();
         }
         a.count_use(&token.id, left).unwrap();
-        a.founded(NOW, &expected(DAY)).unwrap();
+        a.note_founded(NOW, &expected(DAY)).unwrap();
         b.count_use(&token.id, right).unwrap();
         b.count_use(&token.id, right).unwrap();
         b.revoke(&token.id).unwrap();
@@ -497,7 +501,7 @@ mod tests {
                 (listing.uses, listing.refused),
                 (2, Some(TokenRefused::Revoked))
             );
-            assert_eq!(listing.expires_at, Some(after(NOW, DAY)));
+            assert_eq!(listing.expires_at, Some(time_after(NOW, DAY)));
         }
     }
 

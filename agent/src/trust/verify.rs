@@ -144,7 +144,7 @@ impl Verifier {
 }
 
 fn proven_identity(certificate: &CertificateDer<'_>) -> Result<Proven, Unproven> {
-    let parsed = names::parse(certificate).map_err(|_| Unproven::NoName)?;
+    let parsed = names::parse_certificate(certificate).map_err(|_| Unproven::NoName)?;
     let name = names::peer_name(&parsed).map_err(|_| Unproven::NoName)?;
     let not_after = Wall(parsed.validity().not_after.timestamp().saturating_mul(1000));
     let by = ProvenBy::Authority;

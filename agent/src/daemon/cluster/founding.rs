@@ -270,7 +270,7 @@ fn found_cluster(node: &ClusterContext, decree: Decree) -> anyhow::Result<()> {
     node.trust.set_keyring(Some(mint_keyring(directory)?));
     node.trust
         .tokens
-        .founded(now.wall, &expected_machines(node, &decree))?;
+        .note_founded(now.wall, &expected_machines(node, &decree))?;
     let stage = if decree.founder_holds_data {
         Stage::Ready
     } else {
@@ -366,7 +366,7 @@ fn install_enrolment(
     if decree.member(node.id()).is_some() {
         node.trust
             .tokens
-            .founded(now.wall, &expected_machines(node, decree))?;
+            .note_founded(now.wall, &expected_machines(node, decree))?;
     }
     let ca = vec![enrolled.ca_der.into()];
     node.credentials

@@ -39,7 +39,7 @@ pub async fn run(node: Arc<ClusterContext>) {
             () = node.clocks.pulse(PERIOD) => {}
         }
         if let Some(known) = node.cluster.with_roster(known_keys) {
-            node.credentials.know(known);
+            node.credentials.set_known_keys(known);
         }
         if let Err(error) = take_decided(&node).await {
             let text = format!("{error:#}");
@@ -155,7 +155,7 @@ fn install_keys(
         node.trust.set_authority(authority);
     }
     // What remains to be done afterwards is found by this directory, also after a crash.
-    KeySet::mark(state_dir, ca)?;
+    KeySet::mark_pending(state_dir, ca)?;
     let trusted = vec![keys.ca_der.into()];
     node.credentials
         .install(cluster, certificate_der.into(), trusted)?;

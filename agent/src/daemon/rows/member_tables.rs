@@ -192,7 +192,7 @@ impl Tables for MemberTables<'_> {
     ) -> Result<BTreeMap<Key, RowHash>, ComparisonFailure> {
         let CompareAnswer::Rows(rows) = self
             .participants
-            .compare(of, table, TableCompareRequest::Look(keys.to_vec()))
+            .compare(of, table, TableCompareRequest::HashesByKey(keys.to_vec()))
             .await?
         else {
             return Err(self.participants.unexpected_answer(of));

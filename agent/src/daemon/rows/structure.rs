@@ -131,8 +131,8 @@ impl Structures for Members<'_> {
         of: NodeId,
         after: Option<&ObjectName>,
     ) -> Result<ObjectPage, ComparisonFailure> {
-        let request = TableCompareRequest::Pieces(self.tables.to_vec(), after.cloned());
-        let CompareAnswer::Pieces(objects) = self.participants.compare(of, "", request).await?
+        let request = TableCompareRequest::Objects(self.tables.to_vec(), after.cloned());
+        let CompareAnswer::Objects(objects) = self.participants.compare(of, "", request).await?
         else {
             return Err(self.participants.unexpected_answer(of));
         };

@@ -54,7 +54,7 @@ pub async fn answer_request(
         TableCompareRequest::Rows(range) => {
             CompareAnswer::Rows(sql.rows.hashed_rows(table, &range).await?)
         }
-        TableCompareRequest::Look(keys) => {
+        TableCompareRequest::HashesByKey(keys) => {
             CompareAnswer::Rows(sql.rows.hashed_keys(table, &keys).await?)
         }
         TableCompareRequest::Beat => {
@@ -70,8 +70,8 @@ pub async fn answer_request(
                     .collect(),
             )
         }
-        TableCompareRequest::Pieces(tables, after) => {
-            CompareAnswer::Pieces(sql.rows.schema_objects(&tables, after.as_ref()).await?)
+        TableCompareRequest::Objects(tables, after) => {
+            CompareAnswer::Objects(sql.rows.schema_objects(&tables, after.as_ref()).await?)
         }
         TableCompareRequest::Definitions(objects, characters) => {
             CompareAnswer::Definitions(sql.rows.definitions(&objects, characters).await?)

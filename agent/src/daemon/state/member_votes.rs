@@ -126,7 +126,7 @@ fn store_sent_keys(
             authority: Authority::from_parts(&keys.ca_key, &keys.ca_der)?,
             keyring: keys.keyring,
         };
-        set.keep(state_dir)?;
+        set.store(state_dir)?;
     }
     Ok(KeySet::load(state_dir, wanted.ca)?.is_some())
 }

@@ -126,7 +126,7 @@ fn open_agent(
     let store = Store::new(&directory);
     let credentials = Arc::new(Credentials::open(&directory, identity.node(), clocks)?);
     let cluster = ClusterState::load(identity.node(), store.clone())?;
-    credentials.know(cluster.with_roster(known_keys).unwrap_or_default());
+    credentials.set_known_keys(cluster.with_roster(known_keys).unwrap_or_default());
     startup::ensure_same_role(&settings, &cluster)?;
     let report = startup::first_report(&settings, &identity, &cluster.lifecycle(), clocks.now());
     Ok(AgentState {

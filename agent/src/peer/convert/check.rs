@@ -1,9 +1,9 @@
 //! What members ask one another about rows that may differ.
 
-use super::compare::{TABLE_BYTES_MAX, key, key_out};
+use super::compare::{TABLE_BYTES_MAX, decode_key, encode_key};
 use super::{
-    SHORT_BYTES_MAX, TEXT_BYTES_MAX, Taken, bad, counted, keyless, node, node_out, required,
-    text_out,
+    Decoded, SHORT_BYTES_MAX, TEXT_BYTES_MAX, decode_node, encode_node, encode_text, invalid_field,
+    keyless, limit_count, require_field,
 };
 use crate::peer::types::{CheckAnswer, RowCheckRequest};
 use pgaa_core::rows::{
@@ -23,51 +23,51 @@ const DONE: u32 = 1;
 const REFUSED: u32 = 2;
 const BLOCKED: u32 = 3;
 
-fn keys(asked: wire::RowKeys) -> Taken<Vec<Key>> {
-    let keys = counted("check.keys", asked.keys)?;
-    keys.into_iter().map(key).collect()
+fn decode_keys(request: wire::RowKeys) -> Decoded<Vec<Key>> {
+    let keys = limit_count("check.keys", request.keys)?;
+    keys.into_iter().map(decode_key).collect()
 }
 
-fn keys_out<'a>(keys: impl Iterator<Item = &'a Key>) -> wire::RowKeys {
-    let keys = keys.map(key_out).collect();
+fn encode_keys<'a>(keys: impl Iterator<Item = &'a Key>) -> wire::RowKeys {
+    let keys = keys.map(encode_key).collect();
     wire::RowKeys { keys }
 }
 
-fn stamp(stamp: wire::RowStamp) -> Taken<Stamp> {
+fn decode_stamp(stamp: wire::RowStamp) -> Decoded<Stamp> {
     Ok(Stamp {
         at_us: stamp.at_us,
-        author: node("check.author", &stamp.author)?,
+        author: decode_node("check.author", &stamp.author)?,
     })
 }
 
-fn stamp_out(stamp: Stamp) -> wire::RowStamp {
+fn encode_stamp(stamp: Stamp) -> wire::RowStamp {
     wire::RowStamp {
         at_us: stamp.at_us,
-        author: node_out(stamp.author),
+        author: encode_node(stamp.author),
     }
 }
 
-fn moment(moment: Option<wire::Moment>) -> Taken<ReadTime> {
-    let wire::Moment { run, at_ms } = required("check.moment", moment)?;
+fn decode_moment(moment: Option<wire::Moment>) -> Decoded<ReadTime> {
+    let wire::Moment { run, at_ms } = require_field("check.moment", moment)?;
     Ok(ReadTime { run, at_ms })
 }
 
-fn moment_out(moment: ReadTime) -> wire::Moment {
+fn encode_moment(moment: ReadTime) -> wire::Moment {
     wire::Moment {
         run: moment.run,
         at_ms: moment.at_ms,
     }
 }
 
-pub(super) fn values(row: wire::Values) -> Taken<RowValues> {
+pub(super) fn decode_values(row: wire::Values) -> Decoded<RowValues> {
     if row.values.len() > COLUMNS_MAX {
-        return bad("check.values", "has too many columns");
+        return invalid_field("check.values", "has too many columns");
     }
     let one = |value: wire::ColumnValue| (value.column, value.text);
     Ok(row.values.into_iter().map(one).collect())
 }
 
-pub(super) fn values_out(row: &RowValues) -> wire::Values {
+pub(super) fn encode_values(row: &RowValues) -> wire::Values {
     let one = |(column, text): (&String, &Option<String>)| wire::ColumnValue {
         column: column.clone(),
         text: text.clone(),
@@ -77,46 +77,52 @@ pub(super) fn values_out(row: &RowValues) -> wire::Values {
     }
 }
 
-fn content(row: Option<wire::Values>, large: Option<wire::HeldBy>) -> Taken<Option<Content>> {
+fn decode_content(
+    row: Option<wire::Values>,
+    large: Option<wire::HeldBy>,
+) -> Decoded<Option<Content>> {
     Ok(match (row, large) {
-        (Some(row), _) => Some(Content::Values(values(row)?)),
-        (None, Some(held)) => Some(Content::At(node("check.held_by", &held.node)?, held.token)),
+        (Some(row), _) => Some(Content::Values(decode_values(row)?)),
+        (None, Some(held)) => Some(Content::At(
+            decode_node("check.held_by", &held.node)?,
+            held.token,
+        )),
         (None, None) => None,
     })
 }
 
-fn content_out(content: &Content) -> (Option<wire::Values>, Option<wire::HeldBy>) {
+fn encode_content(content: &Content) -> (Option<wire::Values>, Option<wire::HeldBy>) {
     match content {
-        Content::Values(row) => (Some(values_out(row)), None),
+        Content::Values(row) => (Some(encode_values(row)), None),
         Content::At(node, token) => {
-            let (node, token) = (node_out(*node), *token);
+            let (node, token) = (encode_node(*node), *token);
             (None, Some(wire::HeldBy { node, token }))
         }
     }
 }
 
-fn version(version: wire::KeyVersion) -> Taken<(Key, u32)> {
-    let key = key(required("check.version.key", version.key)?)?;
+fn decode_version(version: wire::KeyVersion) -> Decoded<(Key, u32)> {
+    let key = decode_key(require_field("check.version.key", version.key)?)?;
     Ok((key, version.token))
 }
 
-fn version_out((key, token): &(Key, u32)) -> wire::KeyVersion {
+fn encode_version((key, token): &(Key, u32)) -> wire::KeyVersion {
     wire::KeyVersion {
-        key: Some(key_out(key)),
+        key: Some(encode_key(key)),
         token: *token,
     }
 }
 
-fn repair(repair: wire::Repair) -> Taken<Repair> {
+fn decode_repair(repair: wire::Repair) -> Decoded<Repair> {
     let right = |right: wire::Right| {
-        let content = content(right.values, right.large)?;
+        let content = decode_content(right.values, right.large)?;
         Ok(RightVersion {
-            stamp: right.stamp.map(stamp).transpose()?,
-            content: required("check.repair.values", content)?,
+            stamp: right.stamp.map(decode_stamp).transpose()?,
+            content: require_field("check.repair.values", content)?,
         })
     };
     if repair.rule.len() > SHORT_BYTES_MAX {
-        return bad("check.repair.rule", "is too long");
+        return invalid_field("check.repair.rule", "is too long");
     }
     let replacement = repair
         .winner_right
@@ -127,24 +133,28 @@ fn repair(repair: wire::Repair) -> Taken<Repair> {
             right,
         });
     Ok(Repair {
-        key: key(required("check.repair.key", repair.key)?)?,
+        key: decode_key(require_field("check.repair.key", repair.key)?)?,
         seen: repair.seen,
         right: repair.right.map(right).transpose()?,
         rule: repair.rule,
-        read_at: moment(repair.looked)?,
-        collision: repair.winner.map(key).transpose()?.map(|winner| Collision {
-            winner,
-            lost_us: repair.lost_us,
-            replacement,
-        }),
+        read_at: decode_moment(repair.looked)?,
+        collision: repair
+            .winner
+            .map(decode_key)
+            .transpose()?
+            .map(|winner| Collision {
+                winner,
+                lost_us: repair.lost_us,
+                replacement,
+            }),
     })
 }
 
-fn repair_out(repair: &Repair) -> wire::Repair {
+fn encode_repair(repair: &Repair) -> wire::Repair {
     let right_out = |right: &RightVersion| {
-        let (values, large) = content_out(&right.content);
+        let (values, large) = encode_content(&right.content);
         wire::Right {
-            stamp: right.stamp.map(stamp_out),
+            stamp: right.stamp.map(encode_stamp),
             values,
             large,
         }
@@ -154,90 +164,105 @@ fn repair_out(repair: &Repair) -> wire::Repair {
         .as_ref()
         .and_then(|lost| lost.replacement.as_ref());
     wire::Repair {
-        key: Some(key_out(&repair.key)),
+        key: Some(encode_key(&repair.key)),
         seen: repair.seen,
         right: repair.right.as_ref().map(right_out),
         winner_right: winner.map(|winner| right_out(&winner.right)),
         winner_seen: winner.and_then(|winner| winner.seen),
-        rule: text_out(&repair.rule, SHORT_BYTES_MAX),
-        looked: Some(moment_out(repair.read_at)),
-        winner: repair.collision.as_ref().map(|lost| key_out(&lost.winner)),
+        rule: encode_text(&repair.rule, SHORT_BYTES_MAX),
+        looked: Some(encode_moment(repair.read_at)),
+        winner: repair
+            .collision
+            .as_ref()
+            .map(|lost| encode_key(&lost.winner)),
         lost_us: repair.collision.as_ref().map_or(0, |lost| lost.lost_us),
     }
 }
 
 /// A question about rows that may differ.
-pub(in crate::peer) fn row_check_request(
+pub(in crate::peer) fn decode_row_check_request(
     request: wire::CheckRequest,
-) -> Taken<(String, RowCheckRequest)> {
+) -> Decoded<(String, RowCheckRequest)> {
     if request.table.len() > TABLE_BYTES_MAX {
-        return bad("check.table", "is too long");
+        return invalid_field("check.table", "is too long");
     }
-    let ask = match required("check.ask", request.ask)? {
-        Ask::Look(asked) if request.deletes_are_optional => RowCheckRequest::Versions(keys(asked)?),
-        Ask::Look(asked) => RowCheckRequest::Look(keys(asked)?),
-        Ask::Begins(asked) => RowCheckRequest::Begins(keys(asked)?),
-        Ask::Values(wire::KeyVersions { versions }) => {
-            let versions = counted("check.versions", versions)?;
-            RowCheckRequest::Values(versions.into_iter().map(version).collect::<Taken<_>>()?)
+    let question = match require_field("check.ask", request.ask)? {
+        Ask::Look(requested) if request.deletes_are_optional => {
+            RowCheckRequest::Versions(decode_keys(requested)?)
         }
-        Ask::Part(asked) => {
-            let version = version(required("check.part.version", asked.version)?)?;
-            if asked.column.len() > TEXT_BYTES_MAX {
-                return bad("check.part.column", "is too long");
+        Ask::Look(requested) => RowCheckRequest::States(decode_keys(requested)?),
+        Ask::Begins(requested) => RowCheckRequest::Begins(decode_keys(requested)?),
+        Ask::Values(wire::KeyVersions { versions }) => {
+            let versions = limit_count("check.versions", versions)?;
+            RowCheckRequest::Values(
+                versions
+                    .into_iter()
+                    .map(decode_version)
+                    .collect::<Decoded<_>>()?,
+            )
+        }
+        Ask::Part(requested) => {
+            let version = decode_version(require_field("check.part.version", requested.version)?)?;
+            if requested.column.len() > TEXT_BYTES_MAX {
+                return invalid_field("check.part.column", "is too long");
             }
-            RowCheckRequest::Part(version, asked.column, asked.from)
+            RowCheckRequest::Part(version, requested.column, requested.from)
         }
         Ask::Repair(wire::Repairs { repairs }) => {
-            let repairs = counted("check.repairs", repairs)?;
-            RowCheckRequest::Repair(repairs.into_iter().map(repair).collect::<Taken<_>>()?)
+            let repairs = limit_count("check.repairs", repairs)?;
+            RowCheckRequest::Repair(
+                repairs
+                    .into_iter()
+                    .map(decode_repair)
+                    .collect::<Decoded<_>>()?,
+            )
         }
-        Ask::Keyless(ask) => RowCheckRequest::Keyless(keyless::decode_request(ask)?),
-        Ask::Referrers(of) => RowCheckRequest::Referrers(key(of)?),
+        Ask::Keyless(question) => RowCheckRequest::Keyless(keyless::decode_request(question)?),
+        Ask::Referrers(of) => RowCheckRequest::Referrers(decode_key(of)?),
         Ask::Pending(_) => RowCheckRequest::Pending,
     };
-    Ok((request.table, ask))
+    Ok((request.table, question))
 }
 
 /// A question about rows for the wire.
-pub(in crate::peer) fn row_check_request_out(
+pub(in crate::peer) fn encode_row_check_request(
     table: &str,
-    ask: &RowCheckRequest,
+    request: &RowCheckRequest,
 ) -> wire::CheckRequest {
-    let deletes_are_optional = matches!(ask, RowCheckRequest::Versions(_));
-    let ask = match ask {
-        RowCheckRequest::Look(keys) | RowCheckRequest::Versions(keys) => {
-            Ask::Look(keys_out(keys.iter()))
+    let deletes_are_optional = matches!(request, RowCheckRequest::Versions(_));
+    let request = match request {
+        RowCheckRequest::States(keys) | RowCheckRequest::Versions(keys) => {
+            Ask::Look(encode_keys(keys.iter()))
         }
-        RowCheckRequest::Begins(keys) => Ask::Begins(keys_out(keys.iter())),
+        RowCheckRequest::Begins(keys) => Ask::Begins(encode_keys(keys.iter())),
         RowCheckRequest::Values(versions) => {
-            let versions = versions.iter().map(version_out).collect();
+            let versions = versions.iter().map(encode_version).collect();
             Ask::Values(wire::KeyVersions { versions })
         }
         RowCheckRequest::Part(version, column, from) => Ask::Part(wire::PartAsk {
-            version: Some(version_out(version)),
+            version: Some(encode_version(version)),
             column: column.clone(),
             from: *from,
         }),
         RowCheckRequest::Repair(repairs) => {
-            let repairs = repairs.iter().map(repair_out).collect();
+            let repairs = repairs.iter().map(encode_repair).collect();
             Ask::Repair(wire::Repairs { repairs })
         }
-        RowCheckRequest::Keyless(ask) => Ask::Keyless(keyless::encode_request(ask)),
-        RowCheckRequest::Referrers(of) => Ask::Referrers(key_out(of)),
+        RowCheckRequest::Keyless(request) => Ask::Keyless(keyless::encode_request(request)),
+        RowCheckRequest::Referrers(of) => Ask::Referrers(encode_key(of)),
         RowCheckRequest::Pending => Ask::Pending(wire::StepDone {}),
     };
     wire::CheckRequest {
         deletes_are_optional,
         table: table.to_owned(),
-        ask: Some(ask),
+        ask: Some(request),
     }
 }
 
-fn seen(row: wire::SeenRow) -> Taken<RowState> {
+fn decode_row_state(row: wire::SeenRow) -> Decoded<RowState> {
     let version = |row: wire::RowVersion| {
         Ok(Version {
-            stamp: row.stamp.map(stamp).transpose()?,
+            stamp: row.stamp.map(decode_stamp).transpose()?,
             hash: [row.first, row.second],
             token: row.token,
             repaired: row.repaired,
@@ -252,47 +277,51 @@ fn seen(row: wire::SeenRow) -> Taken<RowState> {
     })
 }
 
-fn seen_out(seen: &RowState) -> wire::SeenRow {
+fn encode_row_state(state: &RowState) -> wire::SeenRow {
     wire::SeenRow {
-        row: seen.row.map(|row| wire::RowVersion {
-            stamp: row.stamp.map(stamp_out),
+        row: state.row.map(|row| wire::RowVersion {
+            stamp: row.stamp.map(encode_stamp),
             first: row.hash[0],
             second: row.hash[1],
             token: row.token,
             repaired: row.repaired,
         }),
-        deleted_us: seen.deleted_us,
-        deletes_since_us: seen.deletes_since_us,
-        ordered: seen.ordered,
-        skipped_us: seen.skipped_us,
+        deleted_us: state.deleted_us,
+        deletes_since_us: state.deletes_since_us,
+        ordered: state.ordered,
+        skipped_us: state.skipped_us,
     }
 }
 
-fn repaired(outcome: wire::RepairOutcome) -> Taken<RepairOutcome> {
+fn decode_repair_outcome(outcome: wire::RepairOutcome) -> Decoded<RepairOutcome> {
     Ok(match outcome.outcome {
         RACED => RepairOutcome::Raced,
         DONE => RepairOutcome::Done,
         REFUSED if outcome.text.len() <= TEXT_BYTES_MAX => RepairOutcome::Refused(outcome.text),
-        BLOCKED => RepairOutcome::Blocked(key(required("check.rival", outcome.rival)?)?),
-        _ => return bad("check.outcome", "is unknown, or its text too long"),
+        BLOCKED => {
+            RepairOutcome::Blocked(decode_key(require_field("check.rival", outcome.rival)?)?)
+        }
+        _ => return invalid_field("check.outcome", "is unknown, or its text too long"),
     })
 }
 
-fn repair_outcome_out(outcome: &RepairOutcome) -> wire::RepairOutcome {
-    let (outcome, text, rival) = match outcome {
+fn encode_repair_outcome(outcome: &RepairOutcome) -> wire::RepairOutcome {
+    let (outcome, text, conflicting) = match outcome {
         RepairOutcome::Raced => (RACED, String::new(), None),
         RepairOutcome::Done => (DONE, String::new(), None),
-        RepairOutcome::Refused(why) => (REFUSED, text_out(why, TEXT_BYTES_MAX), None),
-        RepairOutcome::Blocked(rival) => (BLOCKED, String::new(), Some(key_out(rival))),
+        RepairOutcome::Refused(why) => (REFUSED, encode_text(why, TEXT_BYTES_MAX), None),
+        RepairOutcome::Blocked(conflicting) => {
+            (BLOCKED, String::new(), Some(encode_key(conflicting)))
+        }
     };
     wire::RepairOutcome {
         outcome,
         text,
-        rival,
+        rival: conflicting,
     }
 }
 
-fn referrers(found: wire::Referrers) -> Taken<Referrers> {
+fn decode_referrers(found: wire::Referrers) -> Decoded<Referrers> {
     let wire::Referrers {
         table,
         constraint,
@@ -305,7 +334,7 @@ fn referrers(found: wire::Referrers) -> Taken<Referrers> {
         .max()
         > Some(&TEXT_BYTES_MAX)
     {
-        return bad("check.referrers", "has a text that is too long");
+        return invalid_field("check.referrers", "has a text that is too long");
     }
     Ok(Referrers {
         table,
@@ -315,58 +344,73 @@ fn referrers(found: wire::Referrers) -> Taken<Referrers> {
     })
 }
 
-fn referrers_out(found: &Referrers) -> wire::Referrers {
+fn encode_referrers(found: &Referrers) -> wire::Referrers {
     wire::Referrers {
         table: found.table.clone(),
         constraint: found.constraint.clone(),
         rows: found.rows,
-        command: text_out(&found.command, TEXT_BYTES_MAX),
+        command: encode_text(&found.command, TEXT_BYTES_MAX),
     }
 }
 
 /// The answer to it.
-pub(in crate::peer) fn check_answer(reply: wire::CheckReply) -> Taken<CheckAnswer> {
-    Ok(match required("check.reply", reply.reply)? {
-        Reply::Seen(wire::SeenRows { rows, looked }) => {
-            let rows = counted("check.seen", rows)?;
-            let rows = rows.into_iter().map(seen).collect::<Taken<_>>()?;
-            CheckAnswer::Seen(moment(looked)?, rows)
+pub(in crate::peer) fn decode_check_answer(reply: wire::CheckReply) -> Decoded<CheckAnswer> {
+    Ok(match require_field("check.reply", reply.reply)? {
+        Reply::Seen(wire::SeenRows {
+            rows,
+            looked: read_at,
+        }) => {
+            let rows = limit_count("check.seen", rows)?;
+            let rows = rows
+                .into_iter()
+                .map(decode_row_state)
+                .collect::<Decoded<_>>()?;
+            CheckAnswer::States(decode_moment(read_at)?, rows)
         }
         Reply::Keyless(reply) => CheckAnswer::Keyless(keyless::decode_answer(reply)?),
-        Reply::Keys(asked) => CheckAnswer::Keys(keys(asked)?.into_iter().collect()),
+        Reply::Keys(request) => CheckAnswer::Keys(decode_keys(request)?.into_iter().collect()),
         Reply::Values(wire::AllValues { rows }) => {
-            let rows = counted("check.rows", rows)?;
-            let one = |row: wire::MaybeValues| content(row.values, row.large);
-            CheckAnswer::Values(rows.into_iter().map(one).collect::<Taken<_>>()?)
+            let rows = limit_count("check.rows", rows)?;
+            let one = |row: wire::MaybeValues| decode_content(row.values, row.large);
+            CheckAnswer::Values(rows.into_iter().map(one).collect::<Decoded<_>>()?)
         }
         Reply::Part(wire::MaybePart { part }) => {
             let one = |wire::Part { text, more }| ValuePart { text, more };
             CheckAnswer::Part(part.map(one))
         }
         Reply::Repaired(wire::RepairOutcomes { outcomes }) => {
-            let outcomes = counted("check.outcomes", outcomes)?;
-            CheckAnswer::Repaired(outcomes.into_iter().map(repaired).collect::<Taken<_>>()?)
+            let outcomes = limit_count("check.outcomes", outcomes)?;
+            CheckAnswer::Repaired(
+                outcomes
+                    .into_iter()
+                    .map(decode_repair_outcome)
+                    .collect::<Decoded<_>>()?,
+            )
         }
         Reply::Pending(count) => CheckAnswer::Pending(count),
         Reply::Referrers(wire::AllReferrers { keys }) => {
-            let keys = counted("check.referrers", keys)?;
-            CheckAnswer::Referrers(keys.into_iter().map(referrers).collect::<Taken<_>>()?)
+            let keys = limit_count("check.referrers", keys)?;
+            CheckAnswer::Referrers(
+                keys.into_iter()
+                    .map(decode_referrers)
+                    .collect::<Decoded<_>>()?,
+            )
         }
     })
 }
 
 /// The answer to it for the wire.
-pub(in crate::peer) fn check_answer_out(answer: &CheckAnswer) -> wire::CheckReply {
+pub(in crate::peer) fn encode_check_answer(answer: &CheckAnswer) -> wire::CheckReply {
     let reply = match answer {
-        CheckAnswer::Seen(looked, rows) => Reply::Seen(wire::SeenRows {
-            looked: Some(moment_out(*looked)),
-            rows: rows.iter().map(seen_out).collect(),
+        CheckAnswer::States(read_at, rows) => Reply::Seen(wire::SeenRows {
+            looked: Some(encode_moment(*read_at)),
+            rows: rows.iter().map(encode_row_state).collect(),
         }),
         CheckAnswer::Keyless(answer) => Reply::Keyless(keyless::encode_answer(answer)),
-        CheckAnswer::Keys(keys) => Reply::Keys(keys_out(keys.iter())),
+        CheckAnswer::Keys(keys) => Reply::Keys(encode_keys(keys.iter())),
         CheckAnswer::Values(rows) => {
             let one = |row: &Option<Content>| {
-                let (values, large) = row.as_ref().map(content_out).unwrap_or_default();
+                let (values, large) = row.as_ref().map(encode_content).unwrap_or_default();
                 wire::MaybeValues { values, large }
             };
             let rows = rows.iter().map(one).collect();
@@ -381,11 +425,11 @@ pub(in crate::peer) fn check_answer_out(answer: &CheckAnswer) -> wire::CheckRepl
             Reply::Part(wire::MaybePart { part })
         }
         CheckAnswer::Repaired(outcomes) => Reply::Repaired(wire::RepairOutcomes {
-            outcomes: outcomes.iter().map(repair_outcome_out).collect(),
+            outcomes: outcomes.iter().map(encode_repair_outcome).collect(),
         }),
         CheckAnswer::Pending(count) => Reply::Pending(*count),
         CheckAnswer::Referrers(found) => Reply::Referrers(wire::AllReferrers {
-            keys: found.iter().map(referrers_out).collect(),
+            keys: found.iter().map(encode_referrers).collect(),
         }),
     };
     wire::CheckReply { reply: Some(reply) }

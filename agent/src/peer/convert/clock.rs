@@ -1,20 +1,20 @@
 //! What a record says of clocks.
 
-use super::{Taken, bad, node, node_out, required};
+use super::{Decoded, decode_node, encode_node, invalid_field, require_field};
 use pgaa_core::clock::{ClockCause, ClockReading, ClockSource, ClockVerdict, PairReading};
 use pgaa_core::ids::NodeId;
 use pgaa_proto::v1 as wire;
 
 const UNKNOWN: &str = "is not a number this version knows";
 
-pub(super) fn clock(clock: Option<wire::Clock>) -> Taken<ClockReading> {
-    let clock = required("record.clock", clock)?;
+pub(super) fn decode_clock(clock: Option<wire::Clock>) -> Decoded<ClockReading> {
+    let clock = require_field("record.clock", clock)?;
     let verdict = match clock.verdict {
         0 => ClockVerdict::Unknown,
         1 => ClockVerdict::Synchronized,
         2 => ClockVerdict::Drifting,
         3 => ClockVerdict::Unsynchronized,
-        _ => return bad("clock.verdict", UNKNOWN),
+        _ => return invalid_field("clock.verdict", UNKNOWN),
     };
     let source = match clock.source {
         0 => ClockSource::None,
@@ -22,7 +22,7 @@ pub(super) fn clock(clock: Option<wire::Clock>) -> Taken<ClockReading> {
         2 => ClockSource::Kernel,
         3 => ClockSource::Timesyncd,
         4 => ClockSource::NtpdRs,
-        _ => return bad("clock.source", UNKNOWN),
+        _ => return invalid_field("clock.source", UNKNOWN),
     };
     let cause = match clock.cause {
         0 => ClockCause::None,
@@ -30,7 +30,7 @@ pub(super) fn clock(clock: Option<wire::Clock>) -> Taken<ClockReading> {
         2 => ClockCause::Unreachable,
         3 => ClockCause::Stale,
         4 => ClockCause::Error,
-        _ => return bad("clock.cause", UNKNOWN),
+        _ => return invalid_field("clock.cause", UNKNOWN),
     };
     Ok(ClockReading {
         verdict,
@@ -41,7 +41,7 @@ pub(super) fn clock(clock: Option<wire::Clock>) -> Taken<ClockReading> {
     })
 }
 
-pub(super) fn clock_out(clock: &ClockReading) -> wire::Clock {
+pub(super) fn encode_clock(clock: &ClockReading) -> wire::Clock {
     wire::Clock {
         verdict: match clock.verdict {
             ClockVerdict::Unknown => 0,
@@ -68,19 +68,19 @@ pub(super) fn clock_out(clock: &ClockReading) -> wire::Clock {
     }
 }
 
-pub(super) fn pair(pair: &wire::ClockPair) -> Taken<(NodeId, PairReading)> {
+pub(super) fn decode_pair(pair: &wire::ClockPair) -> Decoded<(NodeId, PairReading)> {
     let reading = PairReading {
         offset_us: pair.offset_us,
         error_us: pair.error_us,
         round_trip_us: pair.round_trip_us,
         age_ms: pair.age_ms,
     };
-    Ok((node("clock_pair.node", &pair.node)?, reading))
+    Ok((decode_node("clock_pair.node", &pair.node)?, reading))
 }
 
-pub(super) fn pair_out(node: NodeId, seen: &PairReading) -> wire::ClockPair {
+pub(super) fn encode_pair(node: NodeId, seen: &PairReading) -> wire::ClockPair {
     wire::ClockPair {
-        node: node_out(node),
+        node: encode_node(node),
         offset_us: seen.offset_us,
         error_us: seen.error_us,
         round_trip_us: seen.round_trip_us,

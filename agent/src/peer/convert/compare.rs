@@ -1,6 +1,9 @@
 //! What members ask one another to compare rows.
 
-use super::{TEXT_BYTES_MAX, Taken, bad, counted, node, node_out, required, structure, word};
+use super::{
+    Decoded, TEXT_BYTES_MAX, decode_enum, decode_node, encode_node, invalid_field, limit_count,
+    require_field, structure,
+};
 use crate::peer::types::{CompareAnswer, Refusal, TableCompareRequest};
 use pgaa_core::unreplicated::Unreplicated;
 use pgaa_core::verify::{Digest, Key, Orphans, Range};
@@ -16,56 +19,56 @@ const KEY_COLUMNS_MAX: usize = 32;
 /// Longest name of a table with its schema, both quoted, in bytes.
 pub(super) const TABLE_BYTES_MAX: usize = 300;
 
-pub(super) fn key(key: wire::RowKey) -> Taken<Key> {
+pub(super) fn decode_key(key: wire::RowKey) -> Decoded<Key> {
     if key.columns.is_empty() || key.columns.len() > KEY_COLUMNS_MAX {
-        return bad("compare.key", "has no columns, or too many");
+        return invalid_field("compare.key", "has no columns, or too many");
     }
     if key.columns.iter().any(|text| text.len() > KEY_BYTES_MAX) {
-        return bad("compare.key", "is too long");
+        return invalid_field("compare.key", "is too long");
     }
     Ok(key.columns)
 }
 
-pub(super) fn key_out(key: &Key) -> wire::RowKey {
+pub(super) fn encode_key(key: &Key) -> wire::RowKey {
     wire::RowKey {
         columns: key.clone(),
     }
 }
 
-fn range(range: wire::KeyRange) -> Taken<Range> {
+fn decode_range(range: wire::KeyRange) -> Decoded<Range> {
     Ok(Range {
-        after: range.after.map(key).transpose()?,
-        upto: range.upto.map(key).transpose()?,
+        after: range.after.map(decode_key).transpose()?,
+        upto: range.upto.map(decode_key).transpose()?,
     })
 }
 
-fn range_out(range: &Range) -> wire::KeyRange {
+fn encode_range(range: &Range) -> wire::KeyRange {
     wire::KeyRange {
-        after: range.after.as_ref().map(key_out),
-        upto: range.upto.as_ref().map(key_out),
+        after: range.after.as_ref().map(encode_key),
+        upto: range.upto.as_ref().map(encode_key),
     }
 }
 
-fn tables(names: wire::TableNames) -> Taken<Vec<String>> {
-    let names = counted("compare.tables", names.tables)?;
+fn decode_tables(names: wire::TableNames) -> Decoded<Vec<String>> {
+    let names = limit_count("compare.tables", names.tables)?;
     if names.iter().any(|name| name.len() > TABLE_BYTES_MAX) {
-        return bad("compare.tables", "has a name that is too long");
+        return invalid_field("compare.tables", "has a name that is too long");
     }
     Ok(names)
 }
 
-fn tables_out(names: &[String]) -> wire::TableNames {
+fn encode_tables(names: &[String]) -> wire::TableNames {
     wire::TableNames {
         tables: names.to_vec(),
     }
 }
 
-fn digest(digest: wire::RangeDigest) -> (i64, Digest) {
+fn decode_digest(digest: wire::RangeDigest) -> (i64, Digest) {
     let (rows, hash) = (digest.rows, [digest.first, digest.second]);
     (digest.shape, Digest { rows, hash })
 }
 
-fn digest_out(shape: i64, digest: &Digest) -> wire::RangeDigest {
+fn encode_digest(shape: i64, digest: &Digest) -> wire::RangeDigest {
     wire::RangeDigest {
         shape,
         rows: digest.rows,
@@ -78,121 +81,125 @@ fn digest_out(shape: i64, digest: &Digest) -> wire::RangeDigest {
 const ASK: &str = "compare.ask";
 
 /// Does a member refuse a question because it knows no such question?
-pub(in crate::peer) fn asks_nothing(refusal: &Refusal) -> bool {
+pub(in crate::peer) fn is_unknown_request(refusal: &Refusal) -> bool {
     let missing = format!("{ASK} is missing");
     refusal.code == "malformed" && refusal.message.contains(&missing)
 }
 
 /// A question about rows.
-pub(in crate::peer) fn table_compare_request(
+pub(in crate::peer) fn decode_table_compare_request(
     request: wire::CompareRequest,
-) -> Taken<(String, TableCompareRequest)> {
+) -> Decoded<(String, TableCompareRequest)> {
     if request.table.len() > TABLE_BYTES_MAX {
-        return bad("compare.table", "is too long");
+        return invalid_field("compare.table", "is too long");
     }
-    let ask = match required(ASK, request.ask)? {
-        Ask::Digest(asked) => TableCompareRequest::Digest(range(asked)?),
-        Ask::Rows(asked) => TableCompareRequest::Rows(range(asked)?),
+    let question = match require_field(ASK, request.ask)? {
+        Ask::Digest(requested) => TableCompareRequest::Digest(decode_range(requested)?),
+        Ask::Rows(requested) => TableCompareRequest::Rows(decode_range(requested)?),
         Ask::Bound(wire::BoundAsk { range: asked, step }) => {
-            TableCompareRequest::Bound(range(required("compare.range", asked)?)?, step)
+            TableCompareRequest::Bound(decode_range(require_field("compare.range", asked)?)?, step)
         }
         Ask::Look(wire::KeysAsk { keys }) => {
-            let keys = counted("compare.keys", keys)?;
-            TableCompareRequest::Look(keys.into_iter().map(key).collect::<Taken<_>>()?)
+            let keys = limit_count("compare.keys", keys)?;
+            TableCompareRequest::HashesByKey(
+                keys.into_iter().map(decode_key).collect::<Decoded<_>>()?,
+            )
         }
         Ask::Beat(wire::FenceAsk {}) => TableCompareRequest::Beat,
         Ask::Heartbeats(wire::FenceAsk {}) => TableCompareRequest::Heartbeats,
-        Ask::Pieces(asked) => structure::pieces_ask(asked)?,
-        Ask::Definitions(asked) => structure::definitions_ask(asked)?,
-        Ask::Orphans(asked) => TableCompareRequest::Orphans(range(asked)?),
+        Ask::Pieces(requested) => structure::decode_objects_request(requested)?,
+        Ask::Definitions(requested) => structure::decode_definitions_request(requested)?,
+        Ask::Orphans(requested) => TableCompareRequest::Orphans(decode_range(requested)?),
         Ask::OrphansAmong(wire::KeysAsk { keys }) => {
-            let keys = counted("compare.keys", keys)?;
-            TableCompareRequest::OrphansAmong(keys.into_iter().map(key).collect::<Taken<_>>()?)
+            let keys = limit_count("compare.keys", keys)?;
+            TableCompareRequest::OrphansAmong(
+                keys.into_iter().map(decode_key).collect::<Decoded<_>>()?,
+            )
         }
         Ask::Unreplicated(wire::FenceAsk {}) => TableCompareRequest::Unreplicated,
-        Ask::DigestSmall(names) => TableCompareRequest::DigestSmall(tables(names)?),
-        Ask::WithoutOrphans(names) => TableCompareRequest::WithoutOrphans(tables(names)?),
+        Ask::DigestSmall(names) => TableCompareRequest::DigestSmall(decode_tables(names)?),
+        Ask::WithoutOrphans(names) => TableCompareRequest::WithoutOrphans(decode_tables(names)?),
     };
-    Ok((request.table, ask))
+    Ok((request.table, question))
 }
 
 /// A question about rows for the wire.
-pub(in crate::peer) fn table_compare_request_out(
+pub(in crate::peer) fn encode_table_compare_request(
     table: &str,
-    ask: &TableCompareRequest,
+    request: &TableCompareRequest,
 ) -> wire::CompareRequest {
-    let ask = match ask {
-        TableCompareRequest::Digest(asked) => Ask::Digest(range_out(asked)),
-        TableCompareRequest::Rows(asked) => Ask::Rows(range_out(asked)),
-        TableCompareRequest::Bound(asked, step) => Ask::Bound(wire::BoundAsk {
-            range: Some(range_out(asked)),
+    let request = match request {
+        TableCompareRequest::Digest(requested) => Ask::Digest(encode_range(requested)),
+        TableCompareRequest::Rows(requested) => Ask::Rows(encode_range(requested)),
+        TableCompareRequest::Bound(requested, step) => Ask::Bound(wire::BoundAsk {
+            range: Some(encode_range(requested)),
             step: *step,
         }),
-        TableCompareRequest::Look(keys) => Ask::Look(wire::KeysAsk {
-            keys: keys.iter().map(key_out).collect(),
+        TableCompareRequest::HashesByKey(keys) => Ask::Look(wire::KeysAsk {
+            keys: keys.iter().map(encode_key).collect(),
         }),
         TableCompareRequest::Beat => Ask::Beat(wire::FenceAsk {}),
         TableCompareRequest::Heartbeats => Ask::Heartbeats(wire::FenceAsk {}),
-        TableCompareRequest::Pieces(tables, after) => Ask::Pieces(wire::PiecesAsk {
+        TableCompareRequest::Objects(tables, after) => Ask::Pieces(wire::PiecesAsk {
             tables: tables.clone(),
-            after: after.as_ref().map(structure::name_out),
+            after: after.as_ref().map(structure::encode_name),
         }),
-        TableCompareRequest::Definitions(pieces, characters) => {
+        TableCompareRequest::Definitions(objects, characters) => {
             Ask::Definitions(wire::DefinitionsAsk {
-                pieces: pieces.iter().map(structure::name_out).collect(),
+                pieces: objects.iter().map(structure::encode_name).collect(),
                 characters: *characters,
             })
         }
-        TableCompareRequest::Orphans(asked) => Ask::Orphans(range_out(asked)),
+        TableCompareRequest::Orphans(requested) => Ask::Orphans(encode_range(requested)),
         TableCompareRequest::OrphansAmong(keys) => Ask::OrphansAmong(wire::KeysAsk {
-            keys: keys.iter().map(key_out).collect(),
+            keys: keys.iter().map(encode_key).collect(),
         }),
         TableCompareRequest::Unreplicated => Ask::Unreplicated(wire::FenceAsk {}),
-        TableCompareRequest::DigestSmall(names) => Ask::DigestSmall(tables_out(names)),
-        TableCompareRequest::WithoutOrphans(names) => Ask::WithoutOrphans(tables_out(names)),
+        TableCompareRequest::DigestSmall(names) => Ask::DigestSmall(encode_tables(names)),
+        TableCompareRequest::WithoutOrphans(names) => Ask::WithoutOrphans(encode_tables(names)),
     };
     wire::CompareRequest {
         table: table.to_owned(),
-        ask: Some(ask),
+        ask: Some(request),
     }
 }
 
-fn orphans(found: wire::Orphans) -> Taken<Orphans> {
+fn decode_orphans(found: wire::Orphans) -> Decoded<Orphans> {
     let names = [&found.constraint, &found.table, &found.parent];
     if names.iter().any(|name| name.len() > TEXT_BYTES_MAX) {
-        return bad("compare.orphans", "has a name that is too long");
+        return invalid_field("compare.orphans", "has a name that is too long");
     }
-    let keys = counted("compare.orphans.keys", found.keys)?;
+    let keys = limit_count("compare.orphans.keys", found.keys)?;
     Ok(Orphans {
         constraint: found.constraint,
         table: found.table,
         parent: found.parent,
-        keys: keys.into_iter().map(key).collect::<Taken<_>>()?,
+        keys: keys.into_iter().map(decode_key).collect::<Decoded<_>>()?,
     })
 }
 
-fn orphans_out(found: &Orphans) -> wire::Orphans {
+fn encode_orphans(found: &Orphans) -> wire::Orphans {
     wire::Orphans {
         constraint: found.constraint.clone(),
         table: found.table.clone(),
         parent: found.parent.clone(),
-        keys: found.keys.iter().map(key_out).collect(),
+        keys: found.keys.iter().map(encode_key).collect(),
     }
 }
 
-fn unreplicated(found: wire::Unreplicated) -> Taken<Unreplicated> {
-    let names = counted("compare.unreplicated.names", found.names)?;
+fn decode_unreplicated(found: wire::Unreplicated) -> Decoded<Unreplicated> {
+    let names = limit_count("compare.unreplicated.names", found.names)?;
     if names.iter().any(|name| name.len() > TABLE_BYTES_MAX) {
-        return bad("compare.unreplicated", "has a name that is too long");
+        return invalid_field("compare.unreplicated", "has a name that is too long");
     }
     Ok(Unreplicated {
-        kind: word("compare.unreplicated.kind", &found.kind)?,
+        kind: decode_enum("compare.unreplicated.kind", &found.kind)?,
         count: found.count,
         names,
     })
 }
 
-fn unreplicated_out(found: &Unreplicated) -> wire::Unreplicated {
+fn encode_unreplicated(found: &Unreplicated) -> wire::Unreplicated {
     wire::Unreplicated {
         kind: found.kind.label().to_owned(),
         count: found.count,
@@ -201,70 +208,84 @@ fn unreplicated_out(found: &Unreplicated) -> wire::Unreplicated {
 }
 
 /// The answer to it.
-pub(in crate::peer) fn compare_answer(reply: wire::CompareReply) -> Taken<CompareAnswer> {
-    Ok(match required("compare.reply", reply.reply)? {
+pub(in crate::peer) fn decode_compare_answer(reply: wire::CompareReply) -> Decoded<CompareAnswer> {
+    Ok(match require_field("compare.reply", reply.reply)? {
         Reply::Digest(found) => {
-            let (shape, digest) = digest(found);
+            let (shape, digest) = decode_digest(found);
             CompareAnswer::Digest(shape, digest)
         }
         Reply::Digests(wire::TableDigests { tables }) => {
-            let tables = counted("compare.digests", tables)?.into_iter();
+            let tables = limit_count("compare.digests", tables)?.into_iter();
             let one = |one: wire::TableDigest| {
-                Ok((one.table, digest(required("compare.digest", one.digest)?)))
+                Ok((
+                    one.table,
+                    decode_digest(require_field("compare.digest", one.digest)?),
+                ))
             };
-            CompareAnswer::Digests(tables.map(one).collect::<Taken<_>>()?)
+            CompareAnswer::Digests(tables.map(one).collect::<Decoded<_>>()?)
         }
-        Reply::Tables(names) => CompareAnswer::Tables(tables(names)?),
-        Reply::Bound(bound) => CompareAnswer::Bound(bound.key.map(key).transpose()?),
+        Reply::Tables(names) => CompareAnswer::Tables(decode_tables(names)?),
+        Reply::Bound(bound) => CompareAnswer::Bound(bound.key.map(decode_key).transpose()?),
         Reply::Rows(wire::HashedRows { rows }) => {
-            let rows = counted("compare.rows", rows)?;
+            let rows = limit_count("compare.rows", rows)?;
             let one = |row: wire::HashedRow| {
                 let hash = [row.first, row.second];
-                Ok((key(required("compare.row.key", row.key)?)?, hash))
+                Ok((
+                    decode_key(require_field("compare.row.key", row.key)?)?,
+                    hash,
+                ))
             };
-            CompareAnswer::Rows(rows.into_iter().map(one).collect::<Taken<_>>()?)
+            CompareAnswer::Rows(rows.into_iter().map(one).collect::<Decoded<_>>()?)
         }
         Reply::Beat(number) => CompareAnswer::Beat(number),
         Reply::Heartbeats(wire::ArrivedHeartbeats { heartbeats }) => {
-            let heartbeats = counted("compare.heartbeats", heartbeats)?;
-            let one = |beat: wire::NewestBeat| Ok((node("compare.node", &beat.node)?, beat.number));
-            CompareAnswer::Heartbeats(heartbeats.into_iter().map(one).collect::<Taken<_>>()?)
+            let heartbeats = limit_count("compare.heartbeats", heartbeats)?;
+            let one = |beat: wire::NewestBeat| {
+                Ok((decode_node("compare.node", &beat.node)?, beat.number))
+            };
+            CompareAnswer::Heartbeats(heartbeats.into_iter().map(one).collect::<Decoded<_>>()?)
         }
-        Reply::Pieces(pieces) => CompareAnswer::Pieces(structure::pieces(pieces)?),
-        Reply::Definitions(answer) => CompareAnswer::Definitions(structure::definitions(answer)?),
+        Reply::Pieces(objects) => CompareAnswer::Objects(structure::decode_objects(objects)?),
+        Reply::Definitions(answer) => {
+            CompareAnswer::Definitions(structure::decode_definitions(answer)?)
+        }
         Reply::Orphans(wire::AllOrphans { keys }) => {
-            let keys = counted("compare.orphans", keys)?;
-            CompareAnswer::Orphans(keys.into_iter().map(orphans).collect::<Taken<_>>()?)
+            let keys = limit_count("compare.orphans", keys)?;
+            CompareAnswer::Orphans(
+                keys.into_iter()
+                    .map(decode_orphans)
+                    .collect::<Decoded<_>>()?,
+            )
         }
         Reply::Unreplicated(wire::AllUnreplicated { kinds }) => {
-            let kinds = counted("compare.unreplicated", kinds)?.into_iter();
-            CompareAnswer::Unreplicated(kinds.map(unreplicated).collect::<Taken<_>>()?)
+            let kinds = limit_count("compare.unreplicated", kinds)?.into_iter();
+            CompareAnswer::Unreplicated(kinds.map(decode_unreplicated).collect::<Decoded<_>>()?)
         }
     })
 }
 
 /// The answer to it for the wire.
-pub(in crate::peer) fn compare_answer_out(answer: &CompareAnswer) -> wire::CompareReply {
+pub(in crate::peer) fn encode_compare_answer(answer: &CompareAnswer) -> wire::CompareReply {
     let reply = match answer {
-        CompareAnswer::Digest(shape, digest) => Reply::Digest(digest_out(*shape, digest)),
+        CompareAnswer::Digest(shape, digest) => Reply::Digest(encode_digest(*shape, digest)),
         CompareAnswer::Digests(digests) => {
             let tables = digests
                 .iter()
                 .map(|(table, (shape, digest))| wire::TableDigest {
                     table: table.clone(),
-                    digest: Some(digest_out(*shape, digest)),
+                    digest: Some(encode_digest(*shape, digest)),
                 });
             Reply::Digests(wire::TableDigests {
                 tables: tables.collect(),
             })
         }
-        CompareAnswer::Tables(names) => Reply::Tables(tables_out(names)),
+        CompareAnswer::Tables(names) => Reply::Tables(encode_tables(names)),
         CompareAnswer::Bound(bound) => Reply::Bound(wire::BoundReply {
-            key: bound.as_ref().map(key_out),
+            key: bound.as_ref().map(encode_key),
         }),
         CompareAnswer::Rows(rows) => {
             let one = |(key, hash): (&Key, &[i64; 2])| wire::HashedRow {
-                key: Some(key_out(key)),
+                key: Some(encode_key(key)),
                 first: hash[0],
                 second: hash[1],
             };
@@ -274,22 +295,22 @@ pub(in crate::peer) fn compare_answer_out(answer: &CompareAnswer) -> wire::Compa
         CompareAnswer::Beat(number) => Reply::Beat(*number),
         CompareAnswer::Heartbeats(heartbeats) => {
             let heartbeats = heartbeats.iter().map(|(node, number)| wire::NewestBeat {
-                node: node_out(*node),
+                node: encode_node(*node),
                 number: *number,
             });
             Reply::Heartbeats(wire::ArrivedHeartbeats {
                 heartbeats: heartbeats.collect(),
             })
         }
-        CompareAnswer::Pieces(pieces) => Reply::Pieces(structure::pieces_out(pieces)),
+        CompareAnswer::Objects(objects) => Reply::Pieces(structure::encode_objects(objects)),
         CompareAnswer::Definitions(answer) => {
-            Reply::Definitions(structure::definitions_out(answer))
+            Reply::Definitions(structure::encode_definitions(answer))
         }
         CompareAnswer::Orphans(found) => Reply::Orphans(wire::AllOrphans {
-            keys: found.iter().map(orphans_out).collect(),
+            keys: found.iter().map(encode_orphans).collect(),
         }),
         CompareAnswer::Unreplicated(found) => Reply::Unreplicated(wire::AllUnreplicated {
-            kinds: found.iter().map(unreplicated_out).collect(),
+            kinds: found.iter().map(encode_unreplicated).collect(),
         }),
     };
     wire::CompareReply { reply: Some(reply) }

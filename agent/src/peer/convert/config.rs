@@ -1,14 +1,17 @@
 //! The mesh's settings, and what members ask one another about them.
 
-use super::{SHORT_BYTES_MAX, TEXT_BYTES_MAX, Taken, bad, counted, required, text, text_out};
+use super::{
+    Decoded, SHORT_BYTES_MAX, TEXT_BYTES_MAX, decode_text, encode_text, invalid_field, limit_count,
+    require_field,
+};
 use crate::peer::ConfigRequest;
 use pgaa_core::mesh_config::{AppliedConfig, BYTES_MAX, MeshConfig, MeshFile, SecretText};
 use pgaa_proto::v1 as wire;
 use wire::configure_request::Ask;
 
-pub(super) fn mesh_config(config: wire::MeshConfig) -> Taken<MeshConfig> {
-    let values = counted("config.values", config.values)?.into_iter();
-    let files = counted("config.files", config.files)?.into_iter();
+pub(super) fn decode_mesh_config(config: wire::MeshConfig) -> Decoded<MeshConfig> {
+    let values = limit_count("config.values", config.values)?.into_iter();
+    let files = limit_count("config.files", config.files)?.into_iter();
     let file = |it: wire::MeshFile| {
         (
             it.name,
@@ -24,12 +27,12 @@ pub(super) fn mesh_config(config: wire::MeshConfig) -> Taken<MeshConfig> {
         files: files.map(file).collect(),
     };
     match config.bytes() > BYTES_MAX {
-        true => bad("config", "is too large"),
+        true => invalid_field("config", "is too large"),
         false => Ok(config),
     }
 }
 
-pub(super) fn mesh_config_out(config: &MeshConfig) -> wire::MeshConfig {
+pub(super) fn encode_mesh_config(config: &MeshConfig) -> wire::MeshConfig {
     let value = |(name, toml): (&String, &String)| wire::MeshValue {
         name: name.clone(),
         toml: toml.clone(),
@@ -46,29 +49,33 @@ pub(super) fn mesh_config_out(config: &MeshConfig) -> wire::MeshConfig {
     }
 }
 
-pub(in crate::peer) fn config_request(request: wire::ConfigureRequest) -> Taken<ConfigRequest> {
-    Ok(match required("configure.ask", request.ask)? {
+pub(in crate::peer) fn decode_config_request(
+    request: wire::ConfigureRequest,
+) -> Decoded<ConfigRequest> {
+    Ok(match require_field("configure.ask", request.ask)? {
         Ask::State(_) => ConfigRequest::State,
-        Ask::Check(config) => ConfigRequest::Check(mesh_config(config)?),
+        Ask::Check(config) => ConfigRequest::Check(decode_mesh_config(config)?),
         Ask::Restart(_) => ConfigRequest::Restart,
     })
 }
 
-pub(in crate::peer) fn config_request_out(ask: &ConfigRequest) -> wire::ConfigureRequest {
-    let ask = match ask {
+pub(in crate::peer) fn encode_config_request(request: &ConfigRequest) -> wire::ConfigureRequest {
+    let request = match request {
         ConfigRequest::State => Ask::State(wire::StepDone {}),
-        ConfigRequest::Check(config) => Ask::Check(mesh_config_out(config)),
+        ConfigRequest::Check(config) => Ask::Check(encode_mesh_config(config)),
         ConfigRequest::Restart => Ask::Restart(wire::StepDone {}),
     };
-    wire::ConfigureRequest { ask: Some(ask) }
+    wire::ConfigureRequest { ask: Some(request) }
 }
 
-pub(in crate::peer) fn applied_config(reply: wire::ConfigureReply) -> Taken<AppliedConfig> {
+pub(in crate::peer) fn decode_applied_config(
+    reply: wire::ConfigureReply,
+) -> Decoded<AppliedConfig> {
     let texts = |field, all, bytes_max| {
-        let all: Vec<String> = counted(field, all)?;
+        let all: Vec<String> = limit_count(field, all)?;
         all.into_iter()
-            .map(|it| text(field, it, bytes_max))
-            .collect::<Taken<_>>()
+            .map(|it| decode_text(field, it, bytes_max))
+            .collect::<Decoded<_>>()
     };
     Ok(AppliedConfig {
         version: reply.version,
@@ -80,14 +87,15 @@ pub(in crate::peer) fn applied_config(reply: wire::ConfigureReply) -> Taken<Appl
         has_failed_start: reply.has_failed_start,
         audit_error: reply
             .audit_error
-            .map(|it| text("configure.audit_error", it, TEXT_BYTES_MAX))
+            .map(|it| decode_text("configure.audit_error", it, TEXT_BYTES_MAX))
             .transpose()?,
         problems: texts("configure.problems", reply.problems, TEXT_BYTES_MAX)?,
     })
 }
 
-pub(in crate::peer) fn applied_config_out(applied: &AppliedConfig) -> wire::ConfigureReply {
-    let texts = |all: &[String], bytes_max| all.iter().map(|it| text_out(it, bytes_max)).collect();
+pub(in crate::peer) fn encode_applied_config(applied: &AppliedConfig) -> wire::ConfigureReply {
+    let texts =
+        |all: &[String], bytes_max| all.iter().map(|it| encode_text(it, bytes_max)).collect();
     wire::ConfigureReply {
         version: applied.version,
         restart_pending: texts(&applied.restart_pending, SHORT_BYTES_MAX),
@@ -95,7 +103,7 @@ pub(in crate::peer) fn applied_config_out(applied: &AppliedConfig) -> wire::Conf
         audit_error: applied
             .audit_error
             .as_ref()
-            .map(|it| text_out(it, TEXT_BYTES_MAX)),
+            .map(|it| encode_text(it, TEXT_BYTES_MAX)),
         problems: texts(&applied.problems, TEXT_BYTES_MAX),
     }
 }

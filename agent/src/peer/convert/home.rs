@@ -1,6 +1,6 @@
 //! What members say to one another of the home's lease.
 
-use super::{Taken, bad, counted, node, node_out, required};
+use super::{Decoded, decode_node, encode_node, invalid_field, limit_count, require_field};
 use crate::config::WriteMode;
 use pgaa_core::home_lease::{Floor, HomeRequest, HomeResponse, Vote};
 use pgaa_core::ids::Lsn;
@@ -11,19 +11,19 @@ use wire::home_lease_request::Kind;
 /// Above every number that is ever reached: PostgreSQL must be able to store what follows it.
 const TERM_MAX: u64 = 1 << 62;
 
-fn decode_term(number: u64) -> Taken<u64> {
+fn decode_term(number: u64) -> Decoded<u64> {
     match number < TERM_MAX {
         true => Ok(number),
-        false => bad("home_lease.term", "is too large"),
+        false => invalid_field("home_lease.term", "is too large"),
     }
 }
 
-fn decode_floor(floor: &wire::HomeFloor) -> Taken<Floor> {
-    let position = required("home_lease.floor", floor.position.as_ref())?;
+fn decode_floor(floor: &wire::HomeFloor) -> Decoded<Floor> {
+    let position = require_field("home_lease.floor", floor.position.as_ref())?;
     Ok(Floor {
         term: decode_term(floor.term)?,
         number: decode_term(floor.number)?,
-        author: node("home_lease.floor", &position.author)?,
+        author: decode_node("home_lease.floor", &position.author)?,
         position: Lsn(position.lsn),
     })
 }
@@ -33,7 +33,7 @@ fn encode_floor(floor: Floor) -> wire::HomeFloor {
         term: floor.term,
         number: floor.number,
         position: Some(wire::AppliedPosition {
-            author: node_out(floor.author),
+            author: encode_node(floor.author),
             lsn: floor.position.0,
         }),
     }
@@ -41,7 +41,7 @@ fn encode_floor(floor: Floor) -> wire::HomeFloor {
 
 pub(in crate::peer) fn decode_home_request(
     request: &wire::HomeLeaseRequest,
-) -> Taken<(HomeRequest, WriteMode)> {
+) -> Decoded<(HomeRequest, WriteMode)> {
     let number = decode_term(request.term)?;
     let question = match Kind::try_from(request.kind) {
         Ok(Kind::Poll) => HomeRequest::Poll,
@@ -58,11 +58,11 @@ pub(in crate::peer) fn decode_home_request(
         }
         Ok(Kind::Fence) => HomeRequest::Fence,
         Ok(Kind::TakeOver) => HomeRequest::TakeOver { term: number },
-        Ok(Kind::Store) => HomeRequest::Store(decode_floor(required(
+        Ok(Kind::Store) => HomeRequest::Store(decode_floor(require_field(
             "home_lease.floor",
             request.floor.as_ref(),
         )?)?),
-        Err(_) => return bad("home_lease.kind", "is not a number this version knows"),
+        Err(_) => return invalid_field("home_lease.kind", "is not a number this version knows"),
     };
     Ok((
         question,
@@ -90,7 +90,7 @@ pub(in crate::peer) fn encode_home_request(
         kind: kind.into(),
         term,
         released_term: released.term,
-        released_by: released.home.map(node_out).unwrap_or_default(),
+        released_by: released.home.map(encode_node).unwrap_or_default(),
         all_roles: mode == WriteMode::Home,
         floor: if let HomeRequest::Store(floor) = request {
             Some(encode_floor(floor))
@@ -100,12 +100,12 @@ pub(in crate::peer) fn encode_home_request(
     }
 }
 
-pub(in crate::peer) fn decode_home_answer(reply: wire::HomeLeaseReply) -> Taken<HomeResponse> {
+pub(in crate::peer) fn decode_home_answer(reply: wire::HomeLeaseReply) -> Decoded<HomeResponse> {
     let read = |what, positions: Vec<wire::AppliedPosition>| {
-        let positions = counted(what, positions)?.into_iter();
+        let positions = limit_count(what, positions)?.into_iter();
         positions
-            .map(|it| Ok((node(what, &it.author)?, Lsn(it.lsn))))
-            .collect::<Taken<_>>()
+            .map(|it| Ok((decode_node(what, &it.author)?, Lsn(it.lsn))))
+            .collect::<Decoded<_>>()
     };
     let positions = read("home_lease.positions", reply.positions)?;
     Ok(HomeResponse {
@@ -123,7 +123,7 @@ pub(in crate::peer) fn decode_home_answer(reply: wire::HomeLeaseReply) -> Taken<
 
 pub(in crate::peer) fn encode_home_answer(answer: HomeResponse) -> wire::HomeLeaseReply {
     let position = |(author, lsn): (_, Lsn)| wire::AppliedPosition {
-        author: node_out(author),
+        author: encode_node(author),
         lsn: lsn.0,
     };
     wire::HomeLeaseReply {

@@ -2,7 +2,8 @@
 
 use super::roster::{decode_roster, encode_roster};
 use super::{
-    TEXT_BYTES_MAX, Taken, bad, counted, node, node_out, optional_node, required, text, text_out,
+    Decoded, TEXT_BYTES_MAX, decode_node, decode_text, encode_node, encode_text, invalid_field,
+    limit_count, optional_node, require_field,
 };
 use pgaa_core::ids::Lsn;
 use pgaa_core::join::{
@@ -21,16 +22,16 @@ const NAME_BYTES_MAX: usize = 63;
 /// A question for a lease.
 pub(in crate::peer) fn decode_join_lease_request(
     request: wire::LeaseRequest,
-) -> Taken<JoinLeaseRequest> {
+) -> Decoded<JoinLeaseRequest> {
     let kind = match Kind::try_from(request.kind) {
         Ok(Kind::Acquire) => LeaseKind::Acquire,
         Ok(Kind::AcquireAnew) => LeaseKind::AcquireForResync,
         Ok(Kind::Renew) => LeaseKind::Renew,
         Ok(Kind::Release) => LeaseKind::Release,
-        Err(_) => return bad("lease.kind", "is not a number this version knows"),
+        Err(_) => return invalid_field("lease.kind", "is not a number this version knows"),
     };
     Ok(JoinLeaseRequest {
-        joiner: node("lease.joiner", &request.joiner)?,
+        joiner: decode_node("lease.joiner", &request.joiner)?,
         epoch: request.epoch,
         kind,
         ttl: Duration::from_secs(u64::from(request.ttl_s)),
@@ -46,7 +47,7 @@ pub(in crate::peer) fn encode_join_lease_request(request: &JoinLeaseRequest) -> 
         LeaseKind::Release => Kind::Release,
     };
     wire::LeaseRequest {
-        joiner: node_out(request.joiner),
+        joiner: encode_node(request.joiner),
         epoch: request.epoch,
         ttl_s: u32::try_from(request.ttl.as_secs()).unwrap_or(u32::MAX),
         kind: kind.into(),
@@ -54,13 +55,13 @@ pub(in crate::peer) fn encode_join_lease_request(request: &JoinLeaseRequest) -> 
 }
 
 /// The answer to it.
-pub(in crate::peer) fn decode_lease_answer(reply: wire::LeaseReply) -> Taken<LeaseAnswer> {
+pub(in crate::peer) fn decode_lease_answer(reply: wire::LeaseReply) -> Decoded<LeaseAnswer> {
     let verdict = if reply.granted {
         LeaseVerdict::Granted
     } else {
         LeaseVerdict::Denied {
             holder: optional_node("lease.holder", &reply.holder)?,
-            reason: text("lease.reason", reply.reason, TEXT_BYTES_MAX)?,
+            reason: decode_text("lease.reason", reply.reason, TEXT_BYTES_MAX)?,
         }
     };
     Ok(LeaseAnswer {
@@ -79,15 +80,15 @@ pub(in crate::peer) fn encode_lease_answer(answer: &LeaseAnswer) -> wire::LeaseR
     wire::LeaseReply {
         granted,
         epoch: answer.epoch,
-        holder: holder.map(node_out).unwrap_or_default(),
+        holder: holder.map(encode_node).unwrap_or_default(),
         roster: Some(encode_roster(&answer.roster)),
-        reason: text_out(reason, TEXT_BYTES_MAX),
+        reason: encode_text(reason, TEXT_BYTES_MAX),
     }
 }
 
 /// A step of a join.
-pub(in crate::peer) fn decode_step_request(request: wire::JoinStepRequest) -> Taken<StepRequest> {
-    let step = match required("step", request.step)? {
+pub(in crate::peer) fn decode_step_request(request: wire::JoinStepRequest) -> Decoded<StepRequest> {
+    let step = match require_field("step", request.step)? {
         WireStep::CreateSlot(create) => MemberStep::CreateSlot {
             subscription: object_name("step.subscription", create.subscription)?,
         },
@@ -104,7 +105,7 @@ pub(in crate::peer) fn decode_step_request(request: wire::JoinStepRequest) -> Ta
         WireStep::AllowSchema(_) => MemberStep::AllowSchema,
         WireStep::FreezeSchema(_) => MemberStep::FreezeSchema,
         WireStep::DumpStructure(snapshot) => MemberStep::DumpStructure {
-            snapshot: text("step.snapshot", snapshot, NAME_BYTES_MAX)?,
+            snapshot: decode_text("step.snapshot", snapshot, NAME_BYTES_MAX)?,
         },
         WireStep::AppliedPositions(_) => MemberStep::AppliedPositions,
         WireStep::SuspendAbsent(_) => MemberStep::SuspendAbsent,
@@ -114,7 +115,7 @@ pub(in crate::peer) fn decode_step_request(request: wire::JoinStepRequest) -> Ta
         },
     };
     Ok(StepRequest {
-        joiner: node("step.joiner", &request.joiner)?,
+        joiner: decode_node("step.joiner", &request.joiner)?,
         epoch: request.epoch,
         sequence: request.sequence,
         step,
@@ -150,7 +151,7 @@ pub(in crate::peer) fn encode_step_request(request: &StepRequest) -> wire::JoinS
         }),
     };
     wire::JoinStepRequest {
-        joiner: node_out(request.joiner),
+        joiner: encode_node(request.joiner),
         epoch: request.epoch,
         sequence: request.sequence,
         step: Some(step),
@@ -158,8 +159,8 @@ pub(in crate::peer) fn encode_step_request(request: &StepRequest) -> wire::JoinS
 }
 
 /// What came of a step.
-pub(in crate::peer) fn decode_step_answer(reply: wire::JoinStepReply) -> Taken<StepAnswer> {
-    Ok(match required("step.reply", reply.reply)? {
+pub(in crate::peer) fn decode_step_answer(reply: wire::JoinStepReply) -> Decoded<StepAnswer> {
+    Ok(match require_field("step.reply", reply.reply)? {
         Reply::Done(_) => StepAnswer::Done,
         Reply::Absent(_) => StepAnswer::Absent,
         Reply::Dump(archive) => StepAnswer::Dump(archive),
@@ -167,14 +168,14 @@ pub(in crate::peer) fn decode_step_answer(reply: wire::JoinStepReply) -> Taken<S
         Reply::Position(position) => StepAnswer::Position(Lsn(position)),
         Reply::Heartbeat(number) => StepAnswer::Heartbeat(number),
         Reply::Origins(origins) => {
-            let origins = counted("step.origins", origins.origins)?.into_iter();
+            let origins = limit_count("step.origins", origins.origins)?.into_iter();
             let origins = origins.map(|origin| {
                 Ok((
                     object_name("origin.provider", origin.provider)?,
                     Lsn(origin.position),
                 ))
             });
-            StepAnswer::Origins(origins.collect::<Taken<_>>()?)
+            StepAnswer::Origins(origins.collect::<Decoded<_>>()?)
         }
     })
 }
@@ -204,27 +205,28 @@ pub(in crate::peer) fn encode_step_answer(answer: &StepAnswer) -> wire::JoinStep
 }
 
 /// The name of a subscription, slot or origin: never anything that would need quoting.
-fn object_name(field: &'static str, name: String) -> Taken<String> {
+fn object_name(field: &'static str, name: String) -> Decoded<String> {
     let allowed = |c: u8| c.is_ascii_lowercase() || c.is_ascii_digit() || c == b'_';
     if (1..=NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(allowed) {
         Ok(name)
     } else {
-        bad(field, "is not a name that this program makes")
+        invalid_field(field, "is not a name that this program makes")
     }
 }
 
-fn decode_words<T: FromIterator<String>>(field: &'static str, list: Vec<String>) -> Taken<T> {
+fn decode_words<T: FromIterator<String>>(field: &'static str, list: Vec<String>) -> Decoded<T> {
     // Some have an entry for each table, so only the size of the message limits them.
     let list = list.into_iter();
-    list.map(|word| text(field, word, TEXT_BYTES_MAX)).collect()
+    list.map(|word| decode_text(field, word, TEXT_BYTES_MAX))
+        .collect()
 }
 
 /// What a server is like.
-fn decode_facts(told: wire::ServerFacts) -> Taken<ServerFacts> {
+fn decode_facts(told: wire::ServerFacts) -> Decoded<ServerFacts> {
     Ok(ServerFacts {
         version_num: told.version_num,
-        locale: text("facts.locale", told.locale, TEXT_BYTES_MAX)?,
-        collation_version: text("facts.collation", told.collation_version, TEXT_BYTES_MAX)?,
+        locale: decode_text("facts.locale", told.locale, TEXT_BYTES_MAX)?,
+        collation_version: decode_text("facts.collation", told.collation_version, TEXT_BYTES_MAX)?,
         database_bytes: told.database_bytes,
         free_bytes: told.free_bytes,
         slots_free: told.slots_free,
@@ -235,7 +237,7 @@ fn decode_facts(told: wire::ServerFacts) -> Taken<ServerFacts> {
         blockers: decode_words("facts.blockers", told.blockers)?,
         prepared: decode_words("facts.prepared", told.prepared)?,
         extensions: decode_words("facts.extensions", told.extensions)?,
-        collation_recorded: text(
+        collation_recorded: decode_text(
             "facts.collation_recorded",
             told.collation_recorded,
             TEXT_BYTES_MAX,
@@ -245,7 +247,7 @@ fn decode_facts(told: wire::ServerFacts) -> Taken<ServerFacts> {
 }
 
 fn encode_facts(facts: &ServerFacts) -> wire::ServerFacts {
-    let said = |text: &String| text_out(text, TEXT_BYTES_MAX);
+    let said = |text: &String| encode_text(text, TEXT_BYTES_MAX);
     wire::ServerFacts {
         version_num: facts.version_num,
         locale: said(&facts.locale),

@@ -1,22 +1,22 @@
 //! What members ask one another about tables without a key. The size of a message bounds its lists.
 
-use super::check::{values, values_out};
-use super::{SHORT_BYTES_MAX, Taken, bad, required, text};
+use super::check::{decode_values, encode_values};
+use super::{Decoded, SHORT_BYTES_MAX, decode_text, invalid_field, require_field};
 use crate::peer::types::{KeylessAnswer, KeylessCheckRequest};
 use pgaa_core::keyless::{Bucket, BucketQuery, CountRepair, HASH_BITS};
 use pgaa_proto::v1 as wire;
 use wire::keyless_request::Ask;
 
-pub(super) fn decode_request(request: wire::KeylessRequest) -> Taken<KeylessCheckRequest> {
+pub(super) fn decode_request(request: wire::KeylessRequest) -> Decoded<KeylessCheckRequest> {
     let order = |order: wire::CountRepair| {
         Ok(CountRepair {
             hash: order.hash,
-            values: values(required("keyless.values", order.values)?)?,
+            values: decode_values(require_field("keyless.values", order.values)?)?,
             seen: order.seen,
             right: order.right,
         })
     };
-    Ok(match required("keyless.ask", request.ask)? {
+    Ok(match require_field("keyless.ask", request.ask)? {
         Ask::Buckets(wire::BucketQuery {
             parents,
             parent_shift,
@@ -24,7 +24,7 @@ pub(super) fn decode_request(request: wire::KeylessRequest) -> Taken<KeylessChec
             page,
         }) => {
             if parent_shift > HASH_BITS || shift > parent_shift {
-                return bad("keyless.shift", "is too large");
+                return invalid_field("keyless.shift", "is too large");
             }
             KeylessCheckRequest::Buckets(
                 BucketQuery {
@@ -41,8 +41,8 @@ pub(super) fn decode_request(request: wire::KeylessRequest) -> Taken<KeylessChec
                 .orders
                 .into_iter()
                 .map(order)
-                .collect::<Taken<_>>()?,
-            text("keyless.rule", repairs.rule, SHORT_BYTES_MAX)?,
+                .collect::<Decoded<_>>()?,
+            decode_text("keyless.rule", repairs.rule, SHORT_BYTES_MAX)?,
         ),
         Ask::Differs(differs) => KeylessCheckRequest::Differs(differs),
     })
@@ -51,7 +51,7 @@ pub(super) fn decode_request(request: wire::KeylessRequest) -> Taken<KeylessChec
 pub(super) fn encode_request(request: &KeylessCheckRequest) -> wire::KeylessRequest {
     let order = |order: &CountRepair| wire::CountRepair {
         hash: order.hash,
-        values: Some(values_out(&order.values)),
+        values: Some(encode_values(&order.values)),
         seen: order.seen,
         right: order.right,
     };
@@ -75,10 +75,14 @@ pub(super) fn encode_request(request: &KeylessCheckRequest) -> wire::KeylessRequ
     wire::KeylessRequest { ask: Some(request) }
 }
 
-pub(super) fn decode_answer(reply: wire::KeylessReply) -> Taken<KeylessAnswer> {
+pub(super) fn decode_answer(reply: wire::KeylessReply) -> Decoded<KeylessAnswer> {
     let bucket = |wire::Bucket { id, rows, sum }| (id, Bucket { rows, sum });
-    let content =
-        |row: wire::RowContent| Ok((row.hash, values(required("keyless.values", row.values)?)?));
+    let content = |row: wire::RowContent| {
+        Ok((
+            row.hash,
+            decode_values(require_field("keyless.values", row.values)?)?,
+        ))
+    };
     Ok(KeylessAnswer {
         shape: reply.shape,
         next_page: reply.next_page,
@@ -87,7 +91,7 @@ pub(super) fn decode_answer(reply: wire::KeylessReply) -> Taken<KeylessAnswer> {
             .contents
             .into_iter()
             .map(content)
-            .collect::<Taken<_>>()?,
+            .collect::<Decoded<_>>()?,
     })
 }
 
@@ -95,7 +99,7 @@ pub(super) fn encode_answer(answer: &KeylessAnswer) -> wire::KeylessReply {
     let bucket = |(&id, &Bucket { rows, sum })| wire::Bucket { id, rows, sum };
     let content = |(&hash, row)| wire::RowContent {
         hash,
-        values: Some(values_out(row)),
+        values: Some(encode_values(row)),
     };
     wire::KeylessReply {
         shape: answer.shape,

@@ -1,6 +1,9 @@
 //! The questions and answers between members, other than rosters.
 
-use super::{Taken, counted, endpoint, endpoint_out, node, node_out, text, text_out};
+use super::{
+    Decoded, decode_endpoint, decode_node, decode_text, encode_endpoint, encode_node, encode_text,
+    limit_count,
+};
 use crate::peer::{CatalogAnswer, CatalogTable, ProcessClaim};
 use pgaa_core::ids::NodeId;
 use pgaa_proto::v1 as wire;
@@ -10,33 +13,39 @@ use std::collections::BTreeMap;
 const TABLE_BYTES_MAX: usize = 320;
 
 /// Record versions by node.
-pub(in crate::peer) fn versions(list: Vec<wire::RecordVersion>) -> Taken<BTreeMap<NodeId, u64>> {
-    let list = counted("have", list)?;
+pub(in crate::peer) fn decode_versions(
+    list: Vec<wire::RecordVersion>,
+) -> Decoded<BTreeMap<NodeId, u64>> {
+    let list = limit_count("have", list)?;
     list.into_iter()
-        .map(|have| Ok((node("have.node", &have.node)?, have.version)))
+        .map(|have| Ok((decode_node("have.node", &have.node)?, have.version)))
         .collect()
 }
 
 /// Record versions for the wire.
-pub(in crate::peer) fn versions_out(have: &BTreeMap<NodeId, u64>) -> Vec<wire::RecordVersion> {
+pub(in crate::peer) fn encode_versions(have: &BTreeMap<NodeId, u64>) -> Vec<wire::RecordVersion> {
     have.iter()
         .map(|(node, version)| wire::RecordVersion {
-            node: node_out(*node),
+            node: encode_node(*node),
             version: *version,
         })
         .collect()
 }
 
 /// A member's tables.
-pub(in crate::peer) fn catalog(reply: wire::CatalogReply) -> Taken<CatalogAnswer> {
+pub(in crate::peer) fn decode_catalog(reply: wire::CatalogReply) -> Decoded<CatalogAnswer> {
     let table = |table: wire::CatalogTable| {
         Ok(CatalogTable {
-            name: text("table.name", table.name, TABLE_BYTES_MAX)?,
+            name: decode_text("table.name", table.name, TABLE_BYTES_MAX)?,
             structure: table.structure,
             primary_key: table.primary_key,
         })
     };
-    let tables = reply.tables.into_iter().map(table).collect::<Taken<_>>()?;
+    let tables = reply
+        .tables
+        .into_iter()
+        .map(table)
+        .collect::<Decoded<_>>()?;
     Ok(CatalogAnswer {
         digest: reply.catalog,
         tables,
@@ -44,9 +53,9 @@ pub(in crate::peer) fn catalog(reply: wire::CatalogReply) -> Taken<CatalogAnswer
 }
 
 /// A member's tables for the wire.
-pub(in crate::peer) fn catalog_out(catalog: &CatalogAnswer) -> wire::CatalogReply {
+pub(in crate::peer) fn encode_catalog(catalog: &CatalogAnswer) -> wire::CatalogReply {
     let table_out = |table: &CatalogTable| wire::CatalogTable {
-        name: text_out(&table.name, TABLE_BYTES_MAX),
+        name: encode_text(&table.name, TABLE_BYTES_MAX),
         structure: table.structure,
         primary_key: table.primary_key,
     };
@@ -57,21 +66,21 @@ pub(in crate::peer) fn catalog_out(catalog: &CatalogAnswer) -> wire::CatalogRepl
 }
 
 /// What a node says of the process that speaks for it, if it says anything.
-pub(in crate::peer) fn claim(request: wire::VouchRequest) -> Taken<Option<ProcessClaim>> {
+pub(in crate::peer) fn decode_claim(request: wire::VouchRequest) -> Decoded<Option<ProcessClaim>> {
     let claim = request.claim.map(|claim| {
         Ok(ProcessClaim {
             run: claim.run,
-            at: endpoint("claim.at", claim.at)?,
+            at: decode_endpoint("claim.at", claim.at)?,
         })
     });
     claim.transpose()
 }
 
 /// The same for the wire.
-pub(in crate::peer) fn claim_out(claim: Option<ProcessClaim>) -> wire::VouchRequest {
+pub(in crate::peer) fn encode_claim(claim: Option<ProcessClaim>) -> wire::VouchRequest {
     let claim = claim.map(|claim| wire::Claim {
         run: claim.run,
-        at: endpoint_out(claim.at),
+        at: encode_endpoint(claim.at),
     });
     wire::VouchRequest { claim }
 }

@@ -20,12 +20,16 @@ mod schema;
 mod structure;
 mod tokens;
 
-pub(super) use check::{check_answer, check_answer_out, row_check_request, row_check_request_out};
-pub(super) use compare::{
-    asks_nothing, compare_answer, compare_answer_out, table_compare_request,
-    table_compare_request_out,
+pub(super) use check::{
+    decode_check_answer, decode_row_check_request, encode_check_answer, encode_row_check_request,
 };
-pub(super) use config::{applied_config, applied_config_out, config_request, config_request_out};
+pub(super) use compare::{
+    decode_compare_answer, decode_table_compare_request, encode_compare_answer,
+    encode_table_compare_request, is_unknown_request,
+};
+pub(super) use config::{
+    decode_applied_config, decode_config_request, encode_applied_config, encode_config_request,
+};
 pub(super) use home::{
     decode_home_answer, decode_home_request, encode_home_answer, encode_home_request,
 };
@@ -33,18 +37,20 @@ pub(super) use join::{
     decode_join_lease_request, decode_lease_answer, decode_step_answer, decode_step_request,
     encode_join_lease_request, encode_lease_answer, encode_step_answer, encode_step_request,
 };
-pub(super) use keys::{keys_answer, keys_answer_out, sent_keys, sent_keys_out};
+pub(super) use keys::{decode_keys_answer, decode_sent_keys, encode_keys_answer, encode_sent_keys};
 pub(super) use membership::{
     decode_membership_answer, decode_membership_request, encode_membership_answer,
     encode_membership_request,
 };
-pub(super) use mesh::{catalog, catalog_out, claim, claim_out, versions, versions_out};
-pub(super) use pairing::{answer, answer_out, ask, ask_out};
+pub(super) use mesh::{
+    decode_catalog, decode_claim, decode_versions, encode_catalog, encode_claim, encode_versions,
+};
+pub(super) use pairing::{decode_answer, decode_request, encode_answer, encode_request};
 pub(super) use roster::{decode_roster, encode_roster};
 pub(super) use schema::{
     decode_schema_answer, decode_schema_request, encode_schema_answer, encode_schema_request,
 };
-pub(super) use tokens::{tokens, tokens_out};
+pub(super) use tokens::{decode_tokens, encode_tokens};
 
 use super::types::Refusal;
 use pgaa_core::ids::{Name, NodeId, Ordinal};
@@ -73,81 +79,83 @@ pub struct BadMessage {
     pub problem: &'static str,
 }
 
-type Taken<T> = Result<T, BadMessage>;
+type Decoded<T> = Result<T, BadMessage>;
 
-fn bad<T>(field: &'static str, problem: &'static str) -> Taken<T> {
+fn invalid_field<T>(field: &'static str, problem: &'static str) -> Decoded<T> {
     Err(BadMessage { field, problem })
 }
 
-fn required<T>(field: &'static str, value: Option<T>) -> Taken<T> {
+fn require_field<T>(field: &'static str, value: Option<T>) -> Decoded<T> {
     value.ok_or(BadMessage {
         field,
         problem: "is missing",
     })
 }
 
-fn uuid(field: &'static str, bytes: &[u8]) -> Taken<Uuid> {
+fn decode_uuid(field: &'static str, bytes: &[u8]) -> Decoded<Uuid> {
     Uuid::from_slice(bytes).map_err(|_| BadMessage {
         field,
         problem: "is not 16 bytes",
     })
 }
 
-fn uuid_out(uuid: Uuid) -> Vec<u8> {
+fn encode_uuid(uuid: Uuid) -> Vec<u8> {
     uuid.as_bytes().to_vec()
 }
 
 /// A node's UUID.
-pub(super) fn node(field: &'static str, bytes: &[u8]) -> Taken<NodeId> {
-    uuid(field, bytes).map(NodeId)
+pub(super) fn decode_node(field: &'static str, bytes: &[u8]) -> Decoded<NodeId> {
+    decode_uuid(field, bytes).map(NodeId)
 }
 
 /// A node's UUID, or none.
-fn optional_node(field: &'static str, bytes: &[u8]) -> Taken<Option<NodeId>> {
+fn optional_node(field: &'static str, bytes: &[u8]) -> Decoded<Option<NodeId>> {
     if bytes.is_empty() {
         Ok(None)
     } else {
-        node(field, bytes).map(Some)
+        decode_node(field, bytes).map(Some)
     }
 }
 
 /// A node's UUID for the wire.
-pub(super) fn node_out(node: NodeId) -> Vec<u8> {
-    uuid_out(node.0)
+pub(super) fn encode_node(node: NodeId) -> Vec<u8> {
+    encode_uuid(node.0)
 }
 
-fn name(field: &'static str, text: &str) -> Taken<Name> {
+fn decode_name(field: &'static str, text: &str) -> Decoded<Name> {
     Name::new(text).map_err(|_| BadMessage {
         field,
         problem: "is not a name",
     })
 }
 
-fn ordinal(field: &'static str, number: u32) -> Taken<Ordinal> {
+fn decode_ordinal(field: &'static str, number: u32) -> Decoded<Ordinal> {
     match u16::try_from(number) {
         Ok(number @ 1..) => Ok(Ordinal(number)),
-        Ok(0) | Err(_) => bad(field, "is not an ordinal"),
+        Ok(0) | Err(_) => invalid_field(field, "is not an ordinal"),
     }
 }
 
-fn optional_ordinal(field: &'static str, number: Option<u32>) -> Taken<Option<Ordinal>> {
-    number.map(|number| ordinal(field, number)).transpose()
+fn optional_ordinal(field: &'static str, number: Option<u32>) -> Decoded<Option<Ordinal>> {
+    number
+        .map(|number| decode_ordinal(field, number))
+        .transpose()
 }
 
 /// A text that is shown to people: bounded, and without control characters, which could rewrite
 /// what a terminal shows.
-fn text(field: &'static str, text: String, bytes_max: usize) -> Taken<String> {
+fn decode_text(field: &'static str, text: String, bytes_max: usize) -> Decoded<String> {
     if text.len() > bytes_max {
-        return bad(field, "is too long");
+        return invalid_field(field, "is too long");
     }
     if text.chars().any(|c| c.is_control() && c != '\n') {
-        return bad(field, "has control characters");
+        return invalid_field(field, "has control characters");
     }
     Ok(text)
 }
 
 /// The same for the wire: cut, with control characters made spaces.
-fn text_out(text: &str, bytes_max: usize) -> String {
+fn encode_text(text: &str, bytes_max: usize) -> String {
     let mut taken = String::new();
     for c in text.chars() {
         let c = if c.is_control() && c != '\n' { ' ' } else { c };
@@ -160,50 +168,50 @@ fn text_out(text: &str, bytes_max: usize) -> String {
 }
 
 /// A refusal as it came from a peer.
-pub(super) fn refusal(code: String, message: String) -> Taken<Refusal> {
+pub(super) fn decode_refusal(code: String, message: String) -> Decoded<Refusal> {
     Ok(Refusal {
-        code: text("refused.code", code, SHORT_BYTES_MAX)?,
-        message: text("refused.message", message, TEXT_BYTES_MAX)?,
+        code: decode_text("refused.code", code, SHORT_BYTES_MAX)?,
+        message: decode_text("refused.message", message, TEXT_BYTES_MAX)?,
     })
 }
 
 /// A refusal's message for the wire.
 pub(super) fn text_of_refusal(message: &str) -> String {
-    text_out(message, TEXT_BYTES_MAX)
+    encode_text(message, TEXT_BYTES_MAX)
 }
 
 /// A word of an enum, as `serde` spells it.
-fn word<'de, T: Deserialize<'de>>(field: &'static str, word: &'de str) -> Taken<T> {
+fn decode_enum<'de, T: Deserialize<'de>>(field: &'static str, word: &'de str) -> Decoded<T> {
     T::deserialize(StrDeserializer::<WordError>::new(word)).map_err(|_| BadMessage {
         field,
         problem: "is not a word this version knows",
     })
 }
 
-fn counted<T>(field: &'static str, list: Vec<T>) -> Taken<Vec<T>> {
+fn limit_count<T>(field: &'static str, list: Vec<T>) -> Decoded<Vec<T>> {
     if list.len() > COUNT_MAX {
-        bad(field, "has too many entries")
+        invalid_field(field, "has too many entries")
     } else {
         Ok(list)
     }
 }
 
-fn endpoint(field: &'static str, endpoint: Option<wire::Endpoint>) -> Taken<SocketAddr> {
-    let endpoint = required(field, endpoint)?;
+fn decode_endpoint(field: &'static str, endpoint: Option<wire::Endpoint>) -> Decoded<SocketAddr> {
+    let endpoint = require_field(field, endpoint)?;
     let ip = if let Ok(bytes) = <[u8; 4]>::try_from(endpoint.ip.as_slice()) {
         IpAddr::from(bytes)
     } else if let Ok(bytes) = <[u8; 16]>::try_from(endpoint.ip.as_slice()) {
         IpAddr::from(bytes)
     } else {
-        return bad(field, "is not an IP address");
+        return invalid_field(field, "is not an IP address");
     };
     match u16::try_from(endpoint.port) {
         Ok(port @ 1..) => Ok(SocketAddr::new(ip, port)),
-        Ok(0) | Err(_) => bad(field, "is not a port"),
+        Ok(0) | Err(_) => invalid_field(field, "is not a port"),
     }
 }
 
-fn endpoint_out(address: SocketAddr) -> Option<wire::Endpoint> {
+fn encode_endpoint(address: SocketAddr) -> Option<wire::Endpoint> {
     let ip = match address.ip() {
         IpAddr::V4(ip) => ip.octets().to_vec(),
         IpAddr::V6(ip) => ip.octets().to_vec(),
@@ -214,20 +222,20 @@ fn endpoint_out(address: SocketAddr) -> Option<wire::Endpoint> {
     })
 }
 
-fn endpoints(endpoints: Option<wire::Endpoints>) -> Taken<Endpoints> {
-    let endpoints = required("endpoints", endpoints)?;
+fn decode_endpoints(endpoints: Option<wire::Endpoints>) -> Decoded<Endpoints> {
+    let endpoints = require_field("endpoints", endpoints)?;
     Ok(Endpoints {
-        grpc: endpoint("endpoints.grpc", endpoints.grpc)?,
-        gossip: endpoint("endpoints.gossip", endpoints.gossip)?,
-        postgres: endpoint("endpoints.postgres", endpoints.postgres)?,
+        grpc: decode_endpoint("endpoints.grpc", endpoints.grpc)?,
+        gossip: decode_endpoint("endpoints.gossip", endpoints.gossip)?,
+        postgres: decode_endpoint("endpoints.postgres", endpoints.postgres)?,
     })
 }
 
-fn endpoints_out(endpoints: &Endpoints) -> Option<wire::Endpoints> {
+fn encode_endpoints(endpoints: &Endpoints) -> Option<wire::Endpoints> {
     Some(wire::Endpoints {
-        grpc: endpoint_out(endpoints.grpc),
-        gossip: endpoint_out(endpoints.gossip),
-        postgres: endpoint_out(endpoints.postgres),
+        grpc: encode_endpoint(endpoints.grpc),
+        gossip: encode_endpoint(endpoints.gossip),
+        postgres: encode_endpoint(endpoints.postgres),
     })
 }
 

@@ -1,9 +1,10 @@
 //! Node records.
 
-use super::clock::{clock, clock_out, pair, pair_out};
+use super::clock::{decode_clock, decode_pair, encode_clock, encode_pair};
 use super::{
-    SHORT_BYTES_MAX, TEXT_BYTES_MAX, Taken, bad, counted, endpoints, endpoints_out, name, node,
-    node_out, optional_ordinal, text, text_out, uuid, uuid_out, word,
+    Decoded, SHORT_BYTES_MAX, TEXT_BYTES_MAX, decode_endpoints, decode_enum, decode_name,
+    decode_node, decode_text, decode_uuid, encode_endpoints, encode_node, encode_text, encode_uuid,
+    invalid_field, limit_count, optional_ordinal,
 };
 use crate::renamed::{NameKind, stable_code};
 use pgaa_core::backup::claim::{BackupAnnouncement, BackupClaim, OwnerRequest};
@@ -16,55 +17,55 @@ use pgaa_core::status::{Finding, Health, ReportedCode};
 use pgaa_core::time::Wall;
 use pgaa_proto::v1 as wire;
 
-pub(super) fn record(record: wire::NodeRecord) -> Taken<NodeRecord> {
+pub(super) fn decode_record(record: wire::NodeRecord) -> Decoded<NodeRecord> {
     let phase = match record.phase.as_str() {
         "" => None,
-        phase => Some(word("record.phase", phase)?),
+        phase => Some(decode_enum("record.phase", phase)?),
     };
-    let slots_for = counted("record.slots_for", record.slots_for)?;
-    let edges = counted("record.edges", record.edges)?;
-    let pairs = counted("record.clock_pairs", record.clock_pairs)?;
+    let slots_for = limit_count("record.slots_for", record.slots_for)?;
+    let edges = limit_count("record.edges", record.edges)?;
+    let pairs = limit_count("record.clock_pairs", record.clock_pairs)?;
     Ok(NodeRecord {
-        node: node("record.node", &record.node)?,
+        node: decode_node("record.node", &record.node)?,
         version: record.version,
         generation: record.generation,
-        name: name("record.name", &record.name)?,
-        key: key(&record.key)?,
-        site: text("record.site", record.site, SHORT_BYTES_MAX)?,
+        name: decode_name("record.name", &record.name)?,
+        key: decode_key(&record.key)?,
+        site: decode_text("record.site", record.site, SHORT_BYTES_MAX)?,
         ordinal: optional_ordinal("record.ordinal", record.ordinal)?,
-        endpoints: endpoints(record.endpoints)?,
-        epoch: DataEpoch(uuid("record.epoch", &record.epoch)?),
+        endpoints: decode_endpoints(record.endpoints)?,
+        epoch: DataEpoch(decode_uuid("record.epoch", &record.epoch)?),
         system_identifier: record.system_identifier,
         versions: Versions {
-            agent: text(
+            agent: decode_text(
                 "record.agent_version",
                 record.agent_version,
                 SHORT_BYTES_MAX,
             )?,
             postgres: record.postgres_version,
-            pglogical: text(
+            pglogical: decode_text(
                 "record.pglogical_version",
                 record.pglogical_version,
                 SHORT_BYTES_MAX,
             )?,
             schema: record.schema_version,
         },
-        state: word("record.state", &record.state)?,
+        state: decode_enum("record.state", &record.state)?,
         phase,
         gate_open: record.gate_open,
         slots_for: slots_for
             .iter()
-            .map(|bytes| node("record.slots_for", bytes))
-            .collect::<Taken<_>>()?,
-        edges: edges.into_iter().map(edge).collect::<Taken<_>>()?,
+            .map(|bytes| decode_node("record.slots_for", bytes))
+            .collect::<Decoded<_>>()?,
+        edges: edges.into_iter().map(decode_edge).collect::<Decoded<_>>()?,
         catalog: record.catalog,
         schema_changes: record.schema_changes,
         heartbeat: record.heartbeat,
         wal: Lsn(record.wal),
-        clock: clock(record.clock)?,
-        clock_pairs: pairs.iter().map(pair).collect::<Taken<_>>()?,
-        backup: backup(record.backup)?,
-        home: home(record.home),
+        clock: decode_clock(record.clock)?,
+        clock_pairs: pairs.iter().map(decode_pair).collect::<Decoded<_>>()?,
+        backup: decode_backup(record.backup)?,
+        home: decode_home(record.home),
         joined: record.joined,
         compares_lost: record.compares_lost,
         queued_indexes: record.queued_indexes,
@@ -76,58 +77,59 @@ pub(super) fn record(record: wire::NodeRecord) -> Taken<NodeRecord> {
             .findings
             .into_iter()
             .take(SHARED_MAX)
-            .map(finding)
-            .collect::<Taken<_>>()?,
+            .map(decode_finding)
+            .collect::<Decoded<_>>()?,
         written_at: Wall(record.written_at_ms),
     })
 }
 
-fn late_edges(without: Vec<Vec<u8>>, slots: Vec<wire::AppliedPosition>) -> Taken<LateEdges> {
+fn late_edges(without: Vec<Vec<u8>>, slots: Vec<wire::AppliedPosition>) -> Decoded<LateEdges> {
     let (without, slots) = (
-        counted("record.joined_without", without)?,
-        counted("record.late_slots", slots)?,
+        limit_count("record.joined_without", without)?,
+        limit_count("record.late_slots", slots)?,
     );
-    let slot =
-        |it: &wire::AppliedPosition| Ok((node("record.late_slots", &it.author)?, Lsn(it.lsn)));
+    let slot = |it: &wire::AppliedPosition| {
+        Ok((decode_node("record.late_slots", &it.author)?, Lsn(it.lsn)))
+    };
     Ok(LateEdges {
         joined_without: without
             .iter()
-            .map(|it| node("record.joined_without", it))
-            .collect::<Taken<_>>()?,
-        slots: slots.iter().map(slot).collect::<Taken<_>>()?,
+            .map(|it| decode_node("record.joined_without", it))
+            .collect::<Decoded<_>>()?,
+        slots: slots.iter().map(slot).collect::<Decoded<_>>()?,
     })
 }
 
-pub(super) fn key(bytes: &[u8]) -> Taken<Option<KeyPrint>> {
+pub(super) fn decode_key(bytes: &[u8]) -> Decoded<Option<KeyPrint>> {
     if bytes.is_empty() {
         return Ok(None);
     }
     let print = <[u8; 32]>::try_from(bytes);
     print.map_or_else(
-        |_| bad("record.key", "is not 32 bytes"),
+        |_| invalid_field("record.key", "is not 32 bytes"),
         |print| Ok(Some(KeyPrint(print))),
     )
 }
 
-pub(super) fn key_out(key: Option<KeyPrint>) -> Vec<u8> {
+pub(super) fn encode_key(key: Option<KeyPrint>) -> Vec<u8> {
     key.map(|key| key.0.to_vec()).unwrap_or_default()
 }
 
-pub(super) fn record_out(record: &NodeRecord) -> wire::NodeRecord {
+pub(super) fn encode_record(record: &NodeRecord) -> wire::NodeRecord {
     wire::NodeRecord {
-        node: node_out(record.node),
+        node: encode_node(record.node),
         version: record.version,
         generation: record.generation,
         name: record.name.to_string(),
-        key: key_out(record.key),
-        site: text_out(&record.site, SHORT_BYTES_MAX),
+        key: encode_key(record.key),
+        site: encode_text(&record.site, SHORT_BYTES_MAX),
         ordinal: record.ordinal.map(|ordinal| u32::from(ordinal.0)),
-        endpoints: endpoints_out(&record.endpoints),
-        epoch: uuid_out(record.epoch.0),
+        endpoints: encode_endpoints(&record.endpoints),
+        epoch: encode_uuid(record.epoch.0),
         system_identifier: record.system_identifier,
-        agent_version: text_out(&record.versions.agent, SHORT_BYTES_MAX),
+        agent_version: encode_text(&record.versions.agent, SHORT_BYTES_MAX),
         postgres_version: record.versions.postgres,
-        pglogical_version: text_out(&record.versions.pglogical, SHORT_BYTES_MAX),
+        pglogical_version: encode_text(&record.versions.pglogical, SHORT_BYTES_MAX),
         schema_version: record.versions.schema,
         state: record.state.label().to_owned(),
         phase: record
@@ -138,40 +140,40 @@ pub(super) fn record_out(record: &NodeRecord) -> wire::NodeRecord {
         slots_for: record
             .slots_for
             .iter()
-            .map(|node| node_out(*node))
+            .map(|node| encode_node(*node))
             .collect(),
         edges: record
             .edges
             .iter()
-            .map(|(provider, edge)| edge_out(*provider, edge))
+            .map(|(provider, edge)| encode_edge(*provider, edge))
             .collect(),
         catalog: record.catalog,
         schema_changes: record.schema_changes,
         heartbeat: record.heartbeat,
         wal: record.wal.0,
-        clock: Some(clock_out(&record.clock)),
+        clock: Some(encode_clock(&record.clock)),
         clock_pairs: record
             .clock_pairs
             .iter()
-            .map(|(node, seen)| pair_out(*node, seen))
+            .map(|(node, seen)| encode_pair(*node, seen))
             .collect(),
         joined_without: record
             .late
             .joined_without
             .iter()
             .copied()
-            .map(node_out)
+            .map(encode_node)
             .collect(),
         late_slots: record
             .late
             .slots
             .iter()
             .map(|(node, start)| wire::AppliedPosition {
-                author: node_out(*node),
+                author: encode_node(*node),
                 lsn: start.0,
             })
             .collect(),
-        backup: Some(backup_out(&record.backup)),
+        backup: Some(encode_backup(&record.backup)),
         home: Some(wire::HomeWord {
             able: record.home.able,
             mesh: record.home.mesh,
@@ -184,12 +186,12 @@ pub(super) fn record_out(record: &NodeRecord) -> wire::NodeRecord {
         copied_percent: record.copied_percent,
         anomalies: record.anomalies,
         is_ordered: record.is_ordered,
-        findings: record.findings.iter().map(finding_out).collect(),
+        findings: record.findings.iter().map(encode_finding).collect(),
     }
 }
 
-fn finding(finding: wire::SharedFinding) -> Taken<Finding> {
-    let code = text("finding.code", finding.code, SHORT_BYTES_MAX)?;
+fn decode_finding(finding: wire::SharedFinding) -> Decoded<Finding> {
+    let code = decode_text("finding.code", finding.code, SHORT_BYTES_MAX)?;
     Ok(Finding {
         severity: if finding.critical {
             Health::Critical
@@ -197,22 +199,22 @@ fn finding(finding: wire::SharedFinding) -> Taken<Finding> {
             Health::Degraded
         },
         code: ReportedCode::new(NameKind::Code.current(&code).map_or(code, str::to_owned)),
-        text: text("finding.text", finding.text, TEXT_BYTES_MAX)?,
-        command: text("finding.command", finding.command, TEXT_BYTES_MAX)?,
+        text: decode_text("finding.text", finding.text, TEXT_BYTES_MAX)?,
+        command: decode_text("finding.command", finding.command, TEXT_BYTES_MAX)?,
     })
 }
 
-fn finding_out(finding: &Finding) -> wire::SharedFinding {
+fn encode_finding(finding: &Finding) -> wire::SharedFinding {
     wire::SharedFinding {
         critical: finding.severity == Health::Critical,
-        code: text_out(stable_code(&finding.code), SHORT_BYTES_MAX),
-        text: text_out(&finding.text, TEXT_BYTES_MAX),
-        command: text_out(&finding.command, TEXT_BYTES_MAX),
+        code: encode_text(stable_code(&finding.code), SHORT_BYTES_MAX),
+        text: encode_text(&finding.text, TEXT_BYTES_MAX),
+        command: encode_text(&finding.command, TEXT_BYTES_MAX),
     }
 }
 
 /// A node whose agent is older says nothing of it.
-fn home(word: Option<wire::HomeWord>) -> HomeAnnouncement {
+fn decode_home(word: Option<wire::HomeWord>) -> HomeAnnouncement {
     word.map_or_else(HomeAnnouncement::default, |word| HomeAnnouncement {
         able: word.able,
         mesh: word.mesh,
@@ -221,14 +223,14 @@ fn home(word: Option<wire::HomeWord>) -> HomeAnnouncement {
 }
 
 /// A node whose agent is older says nothing of them.
-fn backup(word: Option<wire::BackupWord>) -> Taken<BackupAnnouncement> {
+fn decode_backup(word: Option<wire::BackupWord>) -> Decoded<BackupAnnouncement> {
     let Some(word) = word else {
         return Ok(BackupAnnouncement::default());
     };
-    let wish = |wish: wire::BackupWish| {
+    let decode_request = |request: wire::BackupWish| {
         Ok(OwnerRequest {
-            target: node("record.backup.wish", &wish.target)?,
-            epoch: wish.epoch,
+            target: decode_node("record.backup.wish", &request.target)?,
+            epoch: request.epoch,
         })
     };
     let claim = |claim: wire::BackupClaim| BackupClaim {
@@ -239,11 +241,11 @@ fn backup(word: Option<wire::BackupWord>) -> Taken<BackupAnnouncement> {
     Ok(BackupAnnouncement {
         able: word.able,
         claim: word.claim.map(claim),
-        owner_request: word.wish.map(wish).transpose()?,
+        owner_request: word.wish.map(decode_request).transpose()?,
         archived_until: word.archived_until_ms.map(Wall),
         gap_since: word.gap_since_ms.map(Wall),
-        problem: text("record.backup.problem", word.problem, TEXT_BYTES_MAX)?,
-        partial: counted("record.backup.partial", word.partial)?
+        problem: decode_text("record.backup.problem", word.problem, TEXT_BYTES_MAX)?,
+        partial: limit_count("record.backup.partial", word.partial)?
             .into_iter()
             .map(|span| Gap {
                 from: Wall(span.from_ms),
@@ -254,7 +256,7 @@ fn backup(word: Option<wire::BackupWord>) -> Taken<BackupAnnouncement> {
     })
 }
 
-fn backup_out(word: &BackupAnnouncement) -> wire::BackupWord {
+fn encode_backup(word: &BackupAnnouncement) -> wire::BackupWord {
     wire::BackupWord {
         able: word.able,
         claim: word.claim.map(|claim| wire::BackupClaim {
@@ -262,9 +264,9 @@ fn backup_out(word: &BackupAnnouncement) -> wire::BackupWord {
             since_ms: claim.since.0,
             covered: claim.covered,
         }),
-        wish: word.owner_request.map(|wish| wire::BackupWish {
-            target: node_out(wish.target),
-            epoch: wish.epoch,
+        wish: word.owner_request.map(|request| wire::BackupWish {
+            target: encode_node(request.target),
+            epoch: request.epoch,
         }),
         partial: Vec::from_iter(word.partial.iter().map(|span| wire::BackupSpan {
             from_ms: span.from.0,
@@ -273,17 +275,17 @@ fn backup_out(word: &BackupAnnouncement) -> wire::BackupWord {
         had_owner: word.had_owner,
         archived_until_ms: word.archived_until.map(|at| at.0),
         gap_since_ms: word.gap_since.map(|at| at.0),
-        problem: text_out(&word.problem, TEXT_BYTES_MAX),
+        problem: encode_text(&word.problem, TEXT_BYTES_MAX),
     }
 }
 
-fn edge(edge: wire::Edge) -> Taken<(NodeId, EdgeReport)> {
+fn decode_edge(edge: wire::Edge) -> Decoded<(NodeId, EdgeReport)> {
     let report = EdgeReport {
-        state: word("edge.state", &edge.state)?,
+        state: decode_enum("edge.state", &edge.state)?,
         lag_ms: edge.lag_ms,
         heartbeat: edge.heartbeat,
-        detail: text("edge.detail", edge.detail, TEXT_BYTES_MAX)?,
-        command: text("edge.command", edge.command, TEXT_BYTES_MAX)?,
+        detail: decode_text("edge.detail", edge.detail, TEXT_BYTES_MAX)?,
+        command: decode_text("edge.command", edge.command, TEXT_BYTES_MAX)?,
         position: Lsn(edge.position),
         spool: SpoolReport {
             is_receiving: edge.is_receiving,
@@ -292,26 +294,26 @@ fn edge(edge: wire::Edge) -> Taken<(NodeId, EdgeReport)> {
         },
         refused: edge.refused,
         relayed_by: (!edge.relayed_by.is_empty())
-            .then(|| node("edge.relayed_by", &edge.relayed_by))
+            .then(|| decode_node("edge.relayed_by", &edge.relayed_by))
             .transpose()?,
     };
-    Ok((node("edge.provider", &edge.provider)?, report))
+    Ok((decode_node("edge.provider", &edge.provider)?, report))
 }
 
-fn edge_out(provider: NodeId, edge: &EdgeReport) -> wire::Edge {
+fn encode_edge(provider: NodeId, edge: &EdgeReport) -> wire::Edge {
     wire::Edge {
-        provider: node_out(provider),
+        provider: encode_node(provider),
         state: edge.state.label().to_owned(),
         lag_ms: edge.lag_ms,
         heartbeat: edge.heartbeat,
-        detail: text_out(&edge.detail, TEXT_BYTES_MAX),
-        command: text_out(&edge.command, TEXT_BYTES_MAX),
+        detail: encode_text(&edge.detail, TEXT_BYTES_MAX),
+        command: encode_text(&edge.command, TEXT_BYTES_MAX),
         position: edge.position.0,
         is_receiving: edge.spool.is_receiving,
         received: edge.spool.received.0,
         spool_bytes: edge.spool.bytes,
         refused: edge.refused,
-        relayed_by: edge.relayed_by.map(node_out).unwrap_or_default(),
+        relayed_by: edge.relayed_by.map(encode_node).unwrap_or_default(),
     }
 }
 
@@ -325,8 +327,8 @@ mod tests {
             code: "table_parted".to_owned(),
             ..Default::default()
         };
-        let received = finding(sent.clone()).unwrap();
+        let received = decode_finding(sent.clone()).unwrap();
         assert_eq!(received.code, "table_mismatch");
-        assert_eq!(finding_out(&received), sent);
+        assert_eq!(encode_finding(&received), sent);
     }
 }

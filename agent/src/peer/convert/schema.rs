@@ -1,6 +1,6 @@
 //! What members say to one another of the schema lease.
 
-use super::{Taken, bad, counted, node, node_out};
+use super::{Decoded, decode_node, encode_node, invalid_field, limit_count};
 use pgaa_core::ids::NodeId;
 use pgaa_core::schema::lease::{Denial, RequestKind, SchemaRequest, SchemaResponse, Term};
 use pgaa_proto::v1 as wire;
@@ -10,32 +10,32 @@ use wire::schema_lease_request::Kind;
 /// Above every number that is ever reached: PostgreSQL must be able to store what follows it.
 const TERM_MAX: u64 = 1 << 62;
 
-fn decode_term(field: &'static str, number: u64) -> Taken<Term> {
+fn decode_term(field: &'static str, number: u64) -> Decoded<Term> {
     match number < TERM_MAX {
         true => Ok(Term(number)),
-        false => bad(field, "is too large"),
+        false => invalid_field(field, "is too large"),
     }
 }
 
 /// A question for a vote.
 pub(in crate::peer) fn decode_schema_request(
     request: wire::SchemaLeaseRequest,
-) -> Taken<SchemaRequest> {
+) -> Decoded<SchemaRequest> {
     let kind = match Kind::try_from(request.kind) {
         Ok(Kind::Take) => RequestKind::Take,
         Ok(Kind::Keep) => RequestKind::Keep,
         Ok(Kind::Return) => RequestKind::Return { ended: false },
         Ok(Kind::End) => RequestKind::Return { ended: true },
-        Err(_) => return bad("schema_lease.kind", "is not a number this version knows"),
+        Err(_) => return invalid_field("schema_lease.kind", "is not a number this version knows"),
     };
-    let known = counted("schema_lease.known", request.known)?.into_iter();
+    let known = limit_count("schema_lease.known", request.known)?.into_iter();
     Ok(SchemaRequest {
         kind,
         term: decode_term("schema_lease.term", request.term)?,
         last: decode_term("schema_lease.last", request.last)?,
         known: known
-            .map(|bytes| node("schema_lease.known", &bytes))
-            .collect::<Taken<_>>()?,
+            .map(|bytes| decode_node("schema_lease.known", &bytes))
+            .collect::<Decoded<_>>()?,
     })
 }
 
@@ -51,15 +51,15 @@ pub(in crate::peer) fn encode_schema_request(request: &SchemaRequest) -> wire::S
         kind: kind.into(),
         term: request.term.0,
         last: request.last.0,
-        known: request.known.iter().copied().map(node_out).collect(),
+        known: request.known.iter().copied().map(encode_node).collect(),
     }
 }
 
 /// A vote.
 pub(in crate::peer) fn decode_schema_answer(
     reply: wire::SchemaLeaseReply,
-) -> Taken<SchemaResponse> {
-    let named = || node("schema_lease.node", &reply.node);
+) -> Decoded<SchemaResponse> {
+    let named = || decode_node("schema_lease.node", &reply.node);
     let denial = match WireDenial::try_from(reply.denial) {
         Ok(WireDenial::None) => None,
         Ok(WireDenial::Held) => Some(Denial::Held(named()?)),
@@ -74,10 +74,10 @@ pub(in crate::peer) fn decode_schema_answer(
         denial,
         newest: decode_term("schema_lease.newest", reply.newest)?,
         last: decode_term("schema_lease.last", reply.last)?,
-        leases: counted("schema_lease.leases", reply.leases)?
+        leases: limit_count("schema_lease.leases", reply.leases)?
             .into_iter()
             .map(|number| decode_term("schema_lease.leases", number))
-            .collect::<Taken<_>>()?,
+            .collect::<Decoded<_>>()?,
         awaited: reply.awaited,
     })
 }
@@ -95,7 +95,7 @@ pub(in crate::peer) fn encode_schema_answer(answer: &SchemaResponse) -> wire::Sc
     };
     wire::SchemaLeaseReply {
         denial: denial.into(),
-        node: named.map(node_out).unwrap_or_default(),
+        node: named.map(encode_node).unwrap_or_default(),
         newest: answer.newest.0,
         last: answer.last.0,
         leases: answer.leases.iter().map(|term| term.0).collect(),

@@ -2,7 +2,7 @@
 //! may hold any character, and are made harmless where they are shown.
 
 use super::compare::TABLE_BYTES_MAX;
-use super::{COUNT_MAX, Taken, bad, counted, required};
+use super::{COUNT_MAX, Decoded, invalid_field, limit_count, require_field};
 use crate::peer::types::TableCompareRequest;
 use pgaa_core::verify::{Definition, ObjectName, ObjectPage, RowHash};
 use pgaa_proto::v1 as wire;
@@ -15,70 +15,79 @@ const NAME_BYTES_MAX: usize = 2_048;
 /// Longest definition, in bytes.
 const TEXT_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// Most pieces of one page.
-const PIECES_MAX: usize = 50_000;
+const OBJECTS_MAX: usize = 50_000;
 
-fn name(piece: Option<wire::PieceName>) -> Taken<ObjectName> {
-    let wire::PieceName { kind, name } = required("structure.name", piece)?;
+fn decode_name(object: Option<wire::PieceName>) -> Decoded<ObjectName> {
+    let wire::PieceName { kind, name } = require_field("structure.name", object)?;
     if kind.is_empty() || kind.len() > KIND_BYTES_MAX || name.len() > NAME_BYTES_MAX {
-        return bad("structure.name", "is empty or too long");
+        return invalid_field("structure.name", "is empty or too long");
     }
     Ok(ObjectName { kind, name })
 }
 
-pub(super) fn name_out(piece: &ObjectName) -> wire::PieceName {
+pub(super) fn encode_name(object: &ObjectName) -> wire::PieceName {
     wire::PieceName {
-        kind: piece.kind.clone(),
-        name: piece.name.clone(),
+        kind: object.kind.clone(),
+        name: object.name.clone(),
     }
 }
 
-pub(super) fn pieces_ask(asked: wire::PiecesAsk) -> Taken<TableCompareRequest> {
-    let tables = counted("structure.tables", asked.tables)?;
+pub(super) fn decode_objects_request(request: wire::PiecesAsk) -> Decoded<TableCompareRequest> {
+    let tables = limit_count("structure.tables", request.tables)?;
     if tables.iter().any(|table| table.len() > TABLE_BYTES_MAX) {
-        return bad("structure.tables", "has a name that is too long");
+        return invalid_field("structure.tables", "has a name that is too long");
     }
-    let after = asked.after.map(|piece| name(Some(piece))).transpose()?;
-    Ok(TableCompareRequest::Pieces(tables, after))
+    let after = request
+        .after
+        .map(|object| decode_name(Some(object)))
+        .transpose()?;
+    Ok(TableCompareRequest::Objects(tables, after))
 }
 
-pub(super) fn definitions_ask(asked: wire::DefinitionsAsk) -> Taken<TableCompareRequest> {
-    let pieces = counted("structure.pieces", asked.pieces)?;
-    let pieces = pieces.into_iter().map(|piece| name(Some(piece)));
+pub(super) fn decode_definitions_request(
+    request: wire::DefinitionsAsk,
+) -> Decoded<TableCompareRequest> {
+    let objects = limit_count("structure.pieces", request.pieces)?;
+    let objects = objects.into_iter().map(|object| decode_name(Some(object)));
     Ok(TableCompareRequest::Definitions(
-        pieces.collect::<Taken<_>>()?,
-        asked.characters,
+        objects.collect::<Decoded<_>>()?,
+        request.characters,
     ))
 }
 
-fn piece(piece: wire::Piece) -> Taken<(ObjectName, RowHash)> {
-    Ok((name(piece.piece)?, [piece.first, piece.second]))
+fn decode_object(item: wire::Piece) -> Decoded<(ObjectName, RowHash)> {
+    Ok((decode_name(item.piece)?, [item.first, item.second]))
 }
 
-fn piece_out(name: &ObjectName, hash: RowHash) -> wire::Piece {
+fn encode_object(name: &ObjectName, hash: RowHash) -> wire::Piece {
     wire::Piece {
-        piece: Some(name_out(name)),
+        piece: Some(encode_name(name)),
         first: hash[0],
         second: hash[1],
     }
 }
 
-pub(super) fn pieces(answer: wire::Pieces) -> Taken<ObjectPage> {
-    if answer.pieces.len() > PIECES_MAX {
-        return bad("structure.pieces", "has too many entries");
+pub(super) fn decode_objects(answer: wire::Pieces) -> Decoded<ObjectPage> {
+    if answer.pieces.len() > OBJECTS_MAX {
+        return invalid_field("structure.pieces", "has too many entries");
     }
-    let pieces = answer.pieces.into_iter().map(piece);
-    Ok((pieces.collect::<Taken<_>>()?, answer.more))
+    let objects = answer.pieces.into_iter().map(decode_object);
+    Ok((objects.collect::<Decoded<_>>()?, answer.more))
 }
 
-pub(super) fn pieces_out((pieces, more): &ObjectPage) -> wire::Pieces {
-    let pieces = pieces.iter().map(|(name, hash)| piece_out(name, *hash));
+pub(super) fn encode_objects((objects, more): &ObjectPage) -> wire::Pieces {
+    let objects = objects
+        .iter()
+        .map(|(name, hash)| encode_object(name, *hash));
     wire::Pieces {
-        pieces: pieces.collect(),
+        pieces: objects.collect(),
         more: *more,
     }
 }
 
-pub(super) fn definitions(answer: wire::Definitions) -> Taken<BTreeMap<ObjectName, Definition>> {
+pub(super) fn decode_definitions(
+    answer: wire::Definitions,
+) -> Decoded<BTreeMap<ObjectName, Definition>> {
     let one = |definition: wire::Definition| {
         let wire::Definition {
             piece: of,
@@ -86,18 +95,18 @@ pub(super) fn definitions(answer: wire::Definitions) -> Taken<BTreeMap<ObjectNam
             within,
         } = definition;
         if text.len() > TEXT_BYTES_MAX || within.len() > COUNT_MAX {
-            return bad("structure.definition", "is too long");
+            return invalid_field("structure.definition", "is too long");
         }
-        let (name, hash) = piece(required("structure.piece", of)?)?;
+        let (name, hash) = decode_object(require_field("structure.piece", of)?)?;
         Ok((name, Definition { hash, text, within }))
     };
-    let definitions = counted("structure.definitions", answer.definitions)?;
+    let definitions = limit_count("structure.definitions", answer.definitions)?;
     definitions.into_iter().map(one).collect()
 }
 
-pub(super) fn definitions_out(answer: &BTreeMap<ObjectName, Definition>) -> wire::Definitions {
+pub(super) fn encode_definitions(answer: &BTreeMap<ObjectName, Definition>) -> wire::Definitions {
     let one = |(name, definition): (&ObjectName, &Definition)| wire::Definition {
-        piece: Some(piece_out(name, definition.hash)),
+        piece: Some(encode_object(name, definition.hash)),
         text: definition.text.clone(),
         within: definition.within.clone(),
     };

@@ -385,8 +385,12 @@ fn rosters_and_questions_are_read_as_they_were_written() {
                 csr_der: vec![1, 2],
             },
         ];
-        for asked in asks {
-            assert_eq!(ask(ask_out(&asked)), Ok(asked), "seed {seed}");
+        for request in asks {
+            assert_eq!(
+                decode_request(encode_request(&request)),
+                Ok(request),
+                "seed {seed}"
+            );
         }
         let reason = "because\nof that".to_owned();
         let answers = [
@@ -400,7 +404,11 @@ fn rosters_and_questions_are_read_as_they_were_written() {
             PairingAnswer::Founding(Response::Accepted),
         ];
         for given in answers {
-            assert_eq!(answer(answer_out(&given)), Ok(given), "seed {seed}");
+            assert_eq!(
+                decode_answer(encode_answer(&given)),
+                Ok(given),
+                "seed {seed}"
+            );
         }
     }
 }
@@ -419,9 +427,9 @@ fn votes_on_the_membership_are_read_as_they_were_written() {
         let change = make.change();
         for question in [vote, MembershipQuestion::Decided { after, change }] {
             let about = make.maybe(Maker::node);
-            let asked = MembershipRequest { question, about };
-            let read = decode_membership_request(encode_membership_request(&asked));
-            assert_eq!(read, Ok(asked), "seed {seed}");
+            let request = MembershipRequest { question, about };
+            let read = decode_membership_request(encode_membership_request(&request));
+            assert_eq!(read, Ok(request), "seed {seed}");
         }
         for verdict in [
             MemberVerdict::Yes(make.maybe(|make| (make.attempt(), make.change()))),
@@ -442,7 +450,7 @@ fn votes_on_the_membership_are_read_as_they_were_written() {
 fn every_word_has_one_spelling_on_both_sides() {
     let mut make = Maker::new(1);
     let base = make.record();
-    let read = |record: &NodeRecord| record::record(record::record_out(record)).unwrap();
+    let read = |record: &NodeRecord| record::decode_record(record::encode_record(record)).unwrap();
     for state in STATES {
         assert_eq!(
             read(&NodeRecord {
@@ -498,7 +506,7 @@ fn long_and_ugly_texts_of_ours_are_cut_rather_than_refused() {
         site: "x".repeat(1_000),
         ..make.record()
     };
-    let read = record::record(record::record_out(&written)).unwrap();
+    let read = record::decode_record(record::encode_record(&written)).unwrap();
     assert_eq!(read.site.len(), SHORT_BYTES_MAX);
     let detail = &read.edges.first_key_value().unwrap().1.detail;
     assert!(
@@ -510,7 +518,7 @@ fn long_and_ugly_texts_of_ours_are_cut_rather_than_refused() {
 #[test]
 fn each_wrong_field_is_named() {
     let mut make = Maker::new(3);
-    let good = record::record_out(&NodeRecord {
+    let good = record::encode_record(&NodeRecord {
         ordinal: None,
         ..make.record()
     });
@@ -549,12 +557,12 @@ fn each_wrong_field_is_named() {
     for (field, spoil) in cases {
         let mut spoiled = good.clone();
         spoil(&mut spoiled);
-        let error = record::record(spoiled).unwrap_err();
+        let error = record::decode_record(spoiled).unwrap_err();
         assert_eq!(error.field, field);
         assert!(error.to_string().contains(field), "{error}");
     }
     assert_eq!(
-        record::record(good.clone()).map(|r| r.node.0.as_bytes().to_vec()),
+        record::decode_record(good.clone()).map(|r| r.node.0.as_bytes().to_vec()),
         Ok(good.node)
     );
 }
@@ -566,9 +574,9 @@ type Decoder = fn(&[u8]) -> bool;
 fn garbage_never_panics() {
     let decoders: [Decoder; 9] = [
         |b| wire::Roster::decode(b).is_ok_and(|m| decode_roster(Some(m)).is_ok()),
-        |b| wire::Ask::decode(b).is_ok_and(|m| ask(m).is_ok()),
-        |b| wire::Answer::decode(b).is_ok_and(|m| answer(m).is_ok()),
-        |b| wire::TokenSet::decode(b).is_ok_and(|m| tokens(m).is_ok()),
+        |b| wire::Ask::decode(b).is_ok_and(|m| decode_request(m).is_ok()),
+        |b| wire::Answer::decode(b).is_ok_and(|m| decode_answer(m).is_ok()),
+        |b| wire::TokenSet::decode(b).is_ok_and(|m| decode_tokens(m).is_ok()),
         |b| wire::MemberQuestion::decode(b).is_ok_and(|m| decode_membership_request(m).is_ok()),
         |b| wire::MemberReply::decode(b).is_ok_and(|m| decode_membership_answer(m).is_ok()),
         |b| wire::LeaseReply::decode(b).is_ok_and(|m| decode_lease_answer(m).is_ok()),
@@ -580,7 +588,8 @@ fn garbage_never_panics() {
     for round in 0..2_000 {
         let mut bytes = match round % 3 {
             0 => encode_roster(&make.roster()).encode_to_vec(),
-            1 => ask_out(&PairingQuestion::Founding(Request::Hello(make.hello()))).encode_to_vec(),
+            1 => encode_request(&PairingQuestion::Founding(Request::Hello(make.hello())))
+                .encode_to_vec(),
             _ => (0..make.0.random_range(0..200))
                 .map(|_| make.0.random())
                 .collect(),

@@ -1,11 +1,11 @@
 //! The side that dials, proves first and asks.
 
 use super::proof::{Direction, Transcript};
-use super::{PAIRING_TIMEOUT, PairingError, frame};
+use super::{PAIRING_TIMEOUT, PairingError, wrap_frame};
 use crate::peer::allowance::{Allowance, Metered};
-use crate::peer::connect::{Outgoing, connect};
+use crate::peer::connect::{Outgoing, connect_tls};
 use crate::peer::convert::{self, BadMessage};
-use crate::peer::quiet::Quiet;
+use crate::peer::quiet::WarningThrottle;
 use crate::peer::types::{PairingAnswer, PairingQuestion};
 use crate::peer::{MESSAGE_BYTES_MAX, PROTOCOL};
 use crate::trust::credentials::Installed;
@@ -29,7 +29,7 @@ pub struct PairingClient {
     credentials: Arc<Credentials>,
     cluster_name: Name,
     token: Option<JoinToken>,
-    quiet: Quiet,
+    quiet: WarningThrottle,
 }
 
 impl PairingClient {
@@ -41,7 +41,7 @@ impl PairingClient {
         cluster_name: Name,
         token: Option<JoinToken>,
     ) -> PairingClient {
-        let quiet = Quiet::new(credentials.clocks());
+        let quiet = WarningThrottle::new(credentials.clocks());
         PairingClient {
             credentials,
             cluster_name,
@@ -54,9 +54,9 @@ impl PairingClient {
     pub async fn request(
         &self,
         address: SocketAddr,
-        ask: PairingQuestion,
+        request: PairingQuestion,
     ) -> Result<(NodeId, PairingAnswer), PairingError> {
-        let paired = timeout(PAIRING_TIMEOUT, self.pair(address, &ask)).await;
+        let paired = timeout(PAIRING_TIMEOUT, self.pair(address, &request)).await;
         let paired = paired.unwrap_or(Err(PairingError::TimedOut(address)));
         if let Err(error) = &paired
             && !matches!(error, PairingError::Connect(_) | PairingError::Myself(_))
@@ -73,11 +73,11 @@ impl PairingClient {
     async fn pair(
         &self,
         address: SocketAddr,
-        ask: &PairingQuestion,
+        request: &PairingQuestion,
     ) -> Result<(NodeId, PairingAnswer), PairingError> {
         let token = self.token.as_ref().ok_or(PairingError::NoToken)?;
         let own = self.credentials.current();
-        let connection = connect(&own, address).await?;
+        let connection = connect_tls(&own, address).await?;
         let seen = ServerIdentity {
             server_certificate: connection.peer_fingerprint,
             exporter: connection.exporter,
@@ -90,12 +90,12 @@ impl PairingClient {
             .map_err(|_| PairingError::Lost(address))?;
         let mut stub = Stub::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
         let (send, frames) = mpsc::channel(2);
-        let say = async |said: Frame| {
-            send.send(frame(said))
+        let send_frame = async |message: Frame| {
+            send.send(wrap_frame(message))
                 .await
                 .map_err(|_| PairingError::Lost(address))
         };
-        say(Frame::Start(self.start(token))).await?;
+        send_frame(Frame::Start(self.start(token))).await?;
         let answers = stub
             .introduce(ReceiverStream::new(frames))
             .await
@@ -108,21 +108,21 @@ impl PairingClient {
         let transcript = self.transcript(token, &own, &seen, server);
         let secret = &token.secret;
         let mac = transcript.prove(secret, Direction::ClientProves);
-        say(Frame::Proof(wire::Proof { mac })).await?;
+        send_frame(Frame::Proof(wire::Proof { mac })).await?;
         let proof = answers.proof().await?;
         if !transcript.is_proven(secret, Direction::ServerProves, &proof.mac) {
             return Err(PairingError::Unproven(address));
         }
         allowance.raise(2 * MESSAGE_BYTES_MAX);
-        say(Frame::Ask(convert::ask_out(ask))).await?;
-        Ok((server, convert::answer(answers.answer().await?)?))
+        send_frame(Frame::Ask(convert::encode_request(request))).await?;
+        Ok((server, convert::decode_answer(answers.answer().await?)?))
     }
 
     fn start(&self, token: &JoinToken) -> wire::Start {
         wire::Start {
             protocol: PROTOCOL,
             cluster_name: self.cluster_name.to_string(),
-            node: convert::node_out(self.credentials.node()),
+            node: convert::encode_node(self.credentials.node()),
             token_id: token.id.to_string(),
             run: self.credentials.run().to_vec(),
         }
@@ -130,7 +130,7 @@ impl PairingClient {
 
     /// Who the server says it is. It has proven nothing yet; the proof covers what is used.
     fn check_start(&self, address: SocketAddr, start: wire::Start) -> Result<NodeId, PairingError> {
-        let server = convert::node("start.node", &start.node)?;
+        let server = convert::decode_node("start.node", &start.node)?;
         if start.protocol != PROTOCOL {
             return Err(BadMessage {
                 field: "start.protocol",
@@ -181,14 +181,14 @@ async fn single_use(
     let stream = Mutex::new(Some(Metered::new(connection.stream, allowance)));
     let connector = tower::service_fn(move |_: http::Uri| {
         let taken = stream.lock().take();
-        async move { once(taken) }
+        async move { take_once(taken) }
     });
     Endpoint::from_static("http://agent.pgaa")
         .connect_with_connector(connector)
         .await
 }
 
-fn once<S>(stream: Option<S>) -> Result<TokioIo<S>, std::io::Error> {
+fn take_once<S>(stream: Option<S>) -> Result<TokioIo<S>, std::io::Error> {
     let used = || std::io::Error::other("a pairing has one connection");
     stream.map(TokioIo::new).ok_or_else(used)
 }
@@ -222,7 +222,7 @@ impl ServerFrames {
         match refused.code.as_str() {
             "myself" => PairingError::Myself(address),
             "twin" => PairingError::Twin(address),
-            _ => match convert::refusal(refused.code, refused.message) {
+            _ => match convert::decode_refusal(refused.code, refused.message) {
                 Ok(refusal) => PairingError::Refused { address, refusal },
                 Err(bad) => bad.into(),
             },

@@ -89,12 +89,12 @@ impl PairingError {
     }
 }
 
-fn frame(frame: wire::pairing_frame::Frame) -> wire::PairingFrame {
+fn wrap_frame(frame: wire::pairing_frame::Frame) -> wire::PairingFrame {
     wire::PairingFrame { frame: Some(frame) }
 }
 
 fn refused_frame(refusal: &Refusal) -> wire::PairingFrame {
-    frame(wire::pairing_frame::Frame::Refused(wire::Refused {
+    wrap_frame(wire::pairing_frame::Frame::Refused(wire::Refused {
         code: refusal.code.clone(),
         message: text_of_refusal(&refusal.message),
     }))

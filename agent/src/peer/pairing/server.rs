@@ -1,10 +1,10 @@
 //! The side that was dialled: has the token proven, proves it, and answers one question.
 
 use super::proof::{Direction, Transcript};
-use super::{PAIRING_TIMEOUT, frame, refused_frame};
+use super::{PAIRING_TIMEOUT, refused_frame, wrap_frame};
 use crate::peer::convert;
 use crate::peer::listener::ConnectionInfo;
-use crate::peer::quiet::Quiet;
+use crate::peer::quiet::WarningThrottle;
 use crate::peer::types::{PairingAnswer, PairingHost, PairingQuestion, Refusal};
 use crate::peer::{PROTOCOL, QUESTION_BYTES_MAX};
 use crate::trust::tokens::TokenRefused;
@@ -26,7 +26,7 @@ type Frames = mpsc::Sender<Result<wire::PairingFrame, Status>>;
 pub(in crate::peer) struct Pairing {
     pub(in crate::peer) host: Arc<dyn PairingHost>,
     pub(in crate::peer) credentials: Arc<Credentials>,
-    pub(in crate::peer) quiet: Arc<Quiet>,
+    pub(in crate::peer) quiet: Arc<WarningThrottle>,
 }
 
 #[tonic::async_trait]
@@ -69,7 +69,7 @@ impl Pairing {
         questions: Streaming<wire::PairingFrame>,
         send: Frames,
     ) {
-        let held = timeout(PAIRING_TIMEOUT, self.hold(&info, questions, &send)).await;
+        let held = timeout(PAIRING_TIMEOUT, self.run_exchange(&info, questions, &send)).await;
         let refusal = match held {
             Ok(Ok(())) => return,
             Ok(Err(refusal)) => refusal,
@@ -84,18 +84,18 @@ impl Pairing {
     }
 
     /// The whole conversation. What is refused has changed nothing.
-    async fn hold(
+    async fn run_exchange(
         &self,
         info: &ConnectionInfo,
         mut questions: Streaming<wire::PairingFrame>,
         send: &Frames,
     ) -> Result<(), Refusal> {
-        let Frame::Start(start) = next(&mut questions).await? else {
+        let Frame::Start(start) = next_frame(&mut questions).await? else {
             return out_of_order();
         };
         let client = self.check_start(info, &start)?;
-        say(send, Frame::Start(self.start())).await?;
-        let Frame::Proof(proof) = next(&mut questions).await? else {
+        send_frame(send, Frame::Start(self.start())).await?;
+        let Frame::Proof(proof) = next_frame(&mut questions).await? else {
             return out_of_order();
         };
         let transcript = Transcript {
@@ -114,20 +114,21 @@ impl Pairing {
         self.check_key(info, client.node)?;
         info.allowance.raise(2 * QUESTION_BYTES_MAX);
         let mac = transcript.prove(&client.secret, Direction::ServerProves);
-        say(send, Frame::Proof(wire::Proof { mac })).await?;
-        let Frame::Ask(ask) = next(&mut questions).await? else {
+        send_frame(send, Frame::Proof(wire::Proof { mac })).await?;
+        let Frame::Ask(request) = next_frame(&mut questions).await? else {
             return out_of_order();
         };
-        let ask = convert::ask(ask).map_err(|bad| malformed(&bad.to_string()))?;
-        if let PairingQuestion::Enrol { csr_der, .. } = &ask
+        let request =
+            convert::decode_request(request).map_err(|bad| malformed_refusal(&bad.to_string()))?;
+        if let PairingQuestion::Enrol { csr_der, .. } = &request
             && names::requested_key(csr_der) != info.peer_key
         {
-            return Err(malformed(
+            return Err(malformed_refusal(
                 "the request is for another key than the connection's",
             ));
         }
-        let answer = self.answer(&client, ask).await?;
-        say(send, Frame::Answer(convert::answer_out(&answer))).await
+        let answer = self.answer(&client, request).await?;
+        send_frame(send, Frame::Answer(convert::encode_answer(&answer))).await
     }
 
     /// What anybody who connects is told.
@@ -135,7 +136,7 @@ impl Pairing {
         wire::Start {
             protocol: PROTOCOL,
             cluster_name: String::new(),
-            node: convert::node_out(self.credentials.node()),
+            node: convert::encode_node(self.credentials.node()),
             token_id: String::new(),
             run: self.credentials.run().to_vec(),
         }
@@ -156,19 +157,21 @@ impl Pairing {
                 ),
             ));
         }
-        let node = convert::node("start.node", &start.node);
-        let node = node.map_err(|bad| malformed(&bad.to_string()))?;
+        let node = convert::decode_node("start.node", &start.node);
+        let node = node.map_err(|bad| malformed_refusal(&bad.to_string()))?;
         if node == self.credentials.node() {
             return Err(self.same_uuid(start));
         }
         let cluster_name = Name::new(&start.cluster_name);
-        let cluster_name = cluster_name.map_err(|bad| malformed(&bad.to_string()))?;
-        let token = TokenId::new(&start.token_id).map_err(|bad| malformed(&bad.to_string()))?;
+        let cluster_name = cluster_name.map_err(|bad| malformed_refusal(&bad.to_string()))?;
+        let token =
+            TokenId::new(&start.token_id).map_err(|bad| malformed_refusal(&bad.to_string()))?;
         let now = self.credentials.clocks().wall();
         let secret = self.host.tokens().find(&token, node, now);
         let secret = secret.map_err(|why| token_refused(&token, why))?;
         let certificate = info.peer_fingerprint;
-        let certificate = certificate.ok_or_else(|| malformed("no certificate was presented"))?;
+        let certificate =
+            certificate.ok_or_else(|| malformed_refusal("no certificate was presented"))?;
         Ok(PairingClaimant {
             node,
             cluster_name,
@@ -220,23 +223,23 @@ impl Pairing {
     async fn answer(
         &self,
         client: &PairingClaimant,
-        ask: PairingQuestion,
+        question: PairingQuestion,
     ) -> Result<PairingAnswer, Refusal> {
-        if let Some(spoken_for) = speaks_for(&ask)
+        if let Some(spoken_for) = speaks_for(&question)
             && spoken_for != client.node
         {
-            return Err(malformed(
+            return Err(malformed_refusal(
                 "the question speaks for another node than the one that asks",
             ));
         }
-        if let Some(hello) = hello_of(&ask)
+        if let Some(hello) = hello_of(&question)
             && hello.cluster_name != *self.host.cluster_name()
         {
-            return Err(malformed(
+            return Err(malformed_refusal(
                 "the question names another cluster than the token",
             ));
         }
-        match ask {
+        match question {
             PairingQuestion::Founding(request) => Ok(PairingAnswer::Founding(
                 self.host.founding(client.node, request).await,
             )),
@@ -252,40 +255,40 @@ impl Pairing {
 }
 
 /// For which node a question speaks. Whom a decree may come from is the host's to say.
-fn speaks_for(ask: &PairingQuestion) -> Option<NodeId> {
-    match ask {
+fn speaks_for(request: &PairingQuestion) -> Option<NodeId> {
+    match request {
         PairingQuestion::Founding(Question::ReleasePromise { candidate, .. }) => Some(*candidate),
         PairingQuestion::Founding(
             Question::Hello(_) | Question::AskPromise { .. } | Question::Decree(_),
         )
-        | PairingQuestion::Enrol { .. } => hello_of(ask).map(|hello| hello.node),
+        | PairingQuestion::Enrol { .. } => hello_of(request).map(|hello| hello.node),
     }
 }
 
-fn hello_of(ask: &PairingQuestion) -> Option<&Hello> {
-    match ask {
+fn hello_of(request: &PairingQuestion) -> Option<&Hello> {
+    match request {
         PairingQuestion::Founding(Question::Hello(hello) | Question::AskPromise { hello, .. })
         | PairingQuestion::Enrol { hello, .. } => Some(hello),
         PairingQuestion::Founding(Question::ReleasePromise { .. } | Question::Decree(_)) => None,
     }
 }
 
-async fn next(questions: &mut Streaming<wire::PairingFrame>) -> Result<Frame, Refusal> {
+async fn next_frame(questions: &mut Streaming<wire::PairingFrame>) -> Result<Frame, Refusal> {
     let next = questions.message().await;
     let frame = next.ok().flatten().and_then(|frame| frame.frame);
     frame.ok_or_else(|| Refusal::new("lost", "the other side ended the pairing early"))
 }
 
-async fn say(send: &Frames, said: Frame) -> Result<(), Refusal> {
-    let sent = send.send(Ok(frame(said))).await;
+async fn send_frame(send: &Frames, message: Frame) -> Result<(), Refusal> {
+    let sent = send.send(Ok(wrap_frame(message))).await;
     sent.map_err(|_| Refusal::new("lost", "the other side ended the pairing early"))
 }
 
 fn out_of_order<T>() -> Result<T, Refusal> {
-    Err(malformed("a frame comes out of order"))
+    Err(malformed_refusal("a frame comes out of order"))
 }
 
-fn malformed(why: &str) -> Refusal {
+fn malformed_refusal(why: &str) -> Refusal {
     Refusal::new("malformed", why)
 }
 

@@ -1,7 +1,7 @@
 //! Calls between members: who is let in, and what happens as certificates come and go.
 
 use super::*;
-use crate::peer::connect::connect;
+use crate::peer::connect::connect_tls;
 use crate::trust::verify::Unproven;
 use pgaa_core::ids::LineageId;
 use pgaa_core::membership::{MemberBallot, MemberChange, VoteRequest};
@@ -74,7 +74,7 @@ async fn members_exchange_everything_there_is() {
         round: 4,
         by: id(3),
     };
-    let ask = MembershipRequest {
+    let request = MembershipRequest {
         question: MembershipQuestion::Vote(VoteRequest {
             after: None,
             ballot,
@@ -83,7 +83,7 @@ async fn members_exchange_everything_there_is() {
         }),
         about: None,
     };
-    let answer = peers.membership(node, at, &ask, None).await.unwrap();
+    let answer = peers.membership(node, at, &request, None).await.unwrap();
     assert_eq!(answer.verdict, MemberVerdict::Yes(Some((ballot, change))));
 
     let token = two
@@ -113,18 +113,18 @@ async fn leases_and_steps_travel() {
     );
     let peers = two.peers();
     let (node, at) = (one.node, one.address);
-    let ask = |kind| JoinLeaseRequest {
+    let call = |kind| JoinLeaseRequest {
         joiner: id(2),
         epoch: 4,
         kind,
         ttl: Duration::from_secs(30),
     };
     let granted = peers
-        .lease(node, at, ask(LeaseKind::Acquire))
+        .lease(node, at, call(LeaseKind::Acquire))
         .await
         .unwrap();
     assert_eq!((granted.verdict, granted.epoch), (LeaseVerdict::Granted, 5));
-    let denied = peers.lease(node, at, ask(LeaseKind::Renew)).await.unwrap();
+    let denied = peers.lease(node, at, call(LeaseKind::Renew)).await.unwrap();
     let reason = "30s".to_owned();
     assert_eq!(
         denied.verdict,
@@ -180,13 +180,13 @@ async fn leases_and_steps_travel() {
     let quoted = MemberStep::CreateSlot {
         subscription: "a'; drop".to_owned(),
     };
-    let ask = StepRequest {
+    let request = StepRequest {
         joiner: id(2),
         epoch: 4,
         sequence: 2,
         step: quoted,
     };
-    let refused = peers.join_step(node, at, ask).await;
+    let refused = peers.join_step(node, at, request).await;
     assert!(
         matches!(refused, Err(PeerError::Refused { .. })),
         "{refused:?}"
@@ -201,7 +201,7 @@ async fn questions_about_rows_keep_every_field() {
         Agent::member(2, &ca, 0).await,
     );
     let peers = two.peers();
-    let asked = async |ask| peers.compare(one.node, one.address, "t", ask).await;
+    let asked = async |request| peers.compare(one.node, one.address, "t", request).await;
     let key = |text: &str| vec![text.to_owned(), "\u{1}\u{7f}\u{e9}".to_owned()];
     let range = Range {
         after: Some(key("a")),
@@ -227,7 +227,7 @@ async fn questions_about_rows_keep_every_field() {
         .await
         .unwrap();
     assert_eq!(rows, CompareAnswer::Rows(BTreeMap::new()));
-    let looked = asked(TableCompareRequest::Look(vec![key("c")]))
+    let looked = asked(TableCompareRequest::HashesByKey(vec![key("c")]))
         .await
         .unwrap();
     let expected = BTreeMap::from([(key("c"), [1, -1])]);
@@ -251,13 +251,13 @@ async fn questions_about_rows_keep_every_field() {
     assert_eq!(found, expected);
     let found = asked(TableCompareRequest::Unreplicated).await.unwrap();
     assert_eq!(found, CompareAnswer::Unreplicated(unreplicated()));
-    let endless = TableCompareRequest::Look(vec![vec!["x".repeat(600_000)]]);
+    let endless = TableCompareRequest::HashesByKey(vec![vec!["x".repeat(600_000)]]);
     let refused = asked(endless).await;
     assert!(
         matches!(refused, Err(PeerError::Refused { .. })),
         "{refused:?}"
     );
-    let nameless = asked(TableCompareRequest::Look(vec![Vec::new()])).await;
+    let nameless = asked(TableCompareRequest::HashesByKey(vec![Vec::new()])).await;
     assert!(nameless.is_err(), "a key without columns");
 }
 
@@ -269,29 +269,29 @@ async fn questions_about_structure_keep_every_field_and_unknown_ones_are_told_ap
         Agent::member(2, &ca, 0).await,
     );
     let peers = two.peers();
-    let asked = async |ask| peers.compare(one.node, one.address, "", ask).await;
-    let piece = ObjectName {
+    let asked = async |request| peers.compare(one.node, one.address, "", request).await;
+    let object = ObjectName {
         kind: "index".to_owned(),
         name: "public.\"a\u{1}\"".to_owned(),
     };
     let tables = vec!["a".to_owned(), "b".to_owned()];
-    let pieces = asked(TableCompareRequest::Pieces(tables, Some(piece.clone()))).await;
-    let expected = BTreeMap::from([(piece.clone(), [i64::MIN, -1])]);
-    assert_eq!(pieces.unwrap(), CompareAnswer::Pieces((expected, true)));
-    let none = asked(TableCompareRequest::Pieces(Vec::new(), None)).await;
-    let expected = CompareAnswer::Pieces((BTreeMap::new(), false));
+    let pieces = asked(TableCompareRequest::Objects(tables, Some(object.clone()))).await;
+    let expected = BTreeMap::from([(object.clone(), [i64::MIN, -1])]);
+    assert_eq!(pieces.unwrap(), CompareAnswer::Objects((expected, true)));
+    let none = asked(TableCompareRequest::Objects(Vec::new(), None)).await;
+    let expected = CompareAnswer::Objects((BTreeMap::new(), false));
     assert_eq!(none.unwrap(), expected);
-    let defined = asked(TableCompareRequest::Definitions(vec![piece.clone()], 2)).await;
+    let defined = asked(TableCompareRequest::Definitions(vec![object.clone()], 2)).await;
     let definition = Definition {
         hash: [1, i64::MAX],
         text: "\u{1}\n\u{1}\n".to_owned(),
         within: vec!["table a".to_owned(), String::new()],
     };
-    let expected = BTreeMap::from([(piece.clone(), definition)]);
+    let expected = BTreeMap::from([(object.clone(), definition)]);
     assert_eq!(defined.unwrap(), CompareAnswer::Definitions(expected));
     let endless = ObjectName {
         name: "x".repeat(3_000),
-        ..piece
+        ..object
     };
     let refused = asked(TableCompareRequest::Definitions(vec![endless], 0)).await;
     assert!(
@@ -315,12 +315,12 @@ async fn what_is_said_of_rows_and_done_to_them_keeps_every_field() {
         Agent::member(2, &ca, 0).await,
     );
     let peers = two.peers();
-    let asked = async |ask| peers.check_rows(one.node, one.address, "t", ask).await;
+    let asked = async |request| peers.check_rows(one.node, one.address, "t", request).await;
     let key = vec!["a".to_owned(), "\u{1}\u{7f}\u{e9}".to_owned()];
-    let looked = asked(RowCheckRequest::Look(vec![key.clone(); 2]))
+    let looked = asked(RowCheckRequest::States(vec![key.clone(); 2]))
         .await
         .unwrap();
-    assert_eq!(looked, CheckAnswer::Seen(moment(), vec![seen(); 2]));
+    assert_eq!(looked, CheckAnswer::States(moment(), vec![seen(); 2]));
     let begun = asked(RowCheckRequest::Begins(vec![key.clone()]))
         .await
         .unwrap();
@@ -376,7 +376,7 @@ async fn what_is_said_of_rows_and_done_to_them_keeps_every_field() {
         .await
         .unwrap();
     assert_eq!(referring, CheckAnswer::Referrers(vec![referrers(&plain)]));
-    let nameless = asked(RowCheckRequest::Look(vec![Vec::new()])).await;
+    let nameless = asked(RowCheckRequest::States(vec![Vec::new()])).await;
     assert!(nameless.is_err(), "a key without columns");
 }
 
@@ -454,7 +454,7 @@ async fn only_members_of_this_cluster_get_in() {
 
 /// Calls without any check of the server, and returns the word of the refusal.
 async fn raw_ping(from: &Agent, to: &Agent) -> String {
-    let connection = connect(&from.credentials.current(), to.address)
+    let connection = connect_tls(&from.credentials.current(), to.address)
         .await
         .unwrap();
     let stream = Mutex::new(Some(connection.stream));
@@ -494,7 +494,10 @@ async fn a_new_certificate_is_presented_without_a_restart() {
     peers.ping(one.node, one.address, 1).await.unwrap();
     let seen = async || {
         let own = two.credentials.current();
-        connect(&own, one.address).await.unwrap().peer_fingerprint
+        connect_tls(&own, one.address)
+            .await
+            .unwrap()
+            .peer_fingerprint
     };
     let before = seen().await;
     assert_eq!(before, one.credentials.current().fingerprint);
@@ -558,7 +561,7 @@ async fn a_peer_that_came_back_is_reached_by_the_next_call() {
 
     let listener = TcpListener::bind(address).await.unwrap();
     let host = one.host.clone();
-    let serving = serve(
+    let serving = serve_peers(
         listener,
         one.credentials.clone(),
         host.clone(),

@@ -195,16 +195,16 @@ impl MeshHost for Host {
     async fn membership(
         &self,
         _from: NodeId,
-        ask: MembershipRequest,
+        request: MembershipRequest,
         _keys: Option<SentKeys>,
     ) -> Result<MembershipAnswer, Refusal> {
-        let MembershipQuestion::Vote(vote) = ask.question else {
+        let MembershipQuestion::Vote(vote) = request.question else {
             return Err(Refusal::new("parted", "this member knows another lineage"));
         };
         let accepted = vote.change.map(|change| (vote.ballot, change));
         Ok(MembershipAnswer {
             verdict: MemberVerdict::Yes(accepted),
-            answers: ask.about.is_some(),
+            answers: request.about.is_some(),
         })
     }
 
@@ -246,24 +246,28 @@ impl MeshHost for Host {
         })
     }
 
-    async fn lease(&self, _from: NodeId, ask: JoinLeaseRequest) -> Result<LeaseAnswer, Refusal> {
-        let verdict = if ask.kind == LeaseKind::Acquire {
+    async fn lease(
+        &self,
+        _from: NodeId,
+        request: JoinLeaseRequest,
+    ) -> Result<LeaseAnswer, Refusal> {
+        let verdict = if request.kind == LeaseKind::Acquire {
             LeaseVerdict::Granted
         } else {
             LeaseVerdict::Denied {
-                holder: Some(ask.joiner),
-                reason: format!("{:?}", ask.ttl),
+                holder: Some(request.joiner),
+                reason: format!("{:?}", request.ttl),
             }
         };
         Ok(LeaseAnswer {
             verdict,
-            epoch: ask.epoch + 1,
+            epoch: request.epoch + 1,
             roster: roster(),
         })
     }
 
-    async fn join_step(&self, _from: NodeId, ask: StepRequest) -> Result<StepAnswer, Refusal> {
-        Ok(match ask.step {
+    async fn join_step(&self, _from: NodeId, request: StepRequest) -> Result<StepAnswer, Refusal> {
+        Ok(match request.step {
             MemberStep::CreateSlot { subscription } => {
                 StepAnswer::Origins(BTreeMap::from([(subscription, Lsn(1))]))
             }
@@ -289,9 +293,9 @@ impl MeshHost for Host {
     async fn compare(
         &self,
         table: &str,
-        ask: TableCompareRequest,
+        request: TableCompareRequest,
     ) -> Result<CompareAnswer, Refusal> {
-        Ok(match ask {
+        Ok(match request {
             TableCompareRequest::Digest(range) => {
                 let rows = range.upto.map_or(0, |key| key.len() as u64);
                 let hash = [i64::MIN, i64::MAX];
@@ -302,24 +306,24 @@ impl MeshHost for Host {
             }
             TableCompareRequest::Bound(..) => CompareAnswer::Bound(None),
             TableCompareRequest::Rows(_) => CompareAnswer::Rows(BTreeMap::new()),
-            TableCompareRequest::Look(keys) => {
+            TableCompareRequest::HashesByKey(keys) => {
                 CompareAnswer::Rows(keys.into_iter().map(|key| (key, [1, -1])).collect())
             }
             TableCompareRequest::Beat => CompareAnswer::Beat(table.len() as u64),
             TableCompareRequest::Heartbeats => {
                 CompareAnswer::Heartbeats(BTreeMap::from([(self.node, u64::MAX)]))
             }
-            TableCompareRequest::Pieces(tables, after) => {
-                let pieces = after.into_iter().map(|piece| (piece, [i64::MIN, -1]));
-                CompareAnswer::Pieces((pieces.collect(), tables == ["a", "b"]))
+            TableCompareRequest::Objects(tables, after) => {
+                let objects = after.into_iter().map(|object| (object, [i64::MIN, -1]));
+                CompareAnswer::Objects((objects.collect(), tables == ["a", "b"]))
             }
-            TableCompareRequest::Definitions(pieces, characters) => {
+            TableCompareRequest::Definitions(objects, characters) => {
                 let one = |text: &str| Definition {
                     hash: [1, i64::MAX],
                     text: text.repeat(characters as usize),
                     within: vec!["table a".to_owned(), String::new()],
                 };
-                let defined = pieces.into_iter().map(|piece| (piece, one("\u{1}\n")));
+                let defined = objects.into_iter().map(|object| (object, one("\u{1}\n")));
                 CompareAnswer::Definitions(defined.collect())
             }
             TableCompareRequest::Orphans(range) => {
@@ -334,10 +338,14 @@ impl MeshHost for Host {
         })
     }
 
-    async fn check_rows(&self, _table: &str, ask: RowCheckRequest) -> Result<CheckAnswer, Refusal> {
-        Ok(match ask {
-            RowCheckRequest::Look(keys) | RowCheckRequest::Versions(keys) => {
-                CheckAnswer::Seen(moment(), keys.iter().map(|_| seen()).collect())
+    async fn check_rows(
+        &self,
+        _table: &str,
+        request: RowCheckRequest,
+    ) -> Result<CheckAnswer, Refusal> {
+        Ok(match request {
+            RowCheckRequest::States(keys) | RowCheckRequest::Versions(keys) => {
+                CheckAnswer::States(moment(), keys.iter().map(|_| seen()).collect())
             }
             RowCheckRequest::Begins(keys) => CheckAnswer::Keys(keys.into_iter().collect()),
             RowCheckRequest::Values(versions) => {
@@ -411,21 +419,21 @@ impl MeshHost for Host {
     async fn schema_lease(
         &self,
         from: NodeId,
-        ask: pgaa_core::schema::lease::SchemaRequest,
+        request: pgaa_core::schema::lease::SchemaRequest,
     ) -> Result<pgaa_core::schema::lease::SchemaResponse, Refusal> {
         use pgaa_core::schema::lease::{Denial, RequestKind, SchemaResponse};
-        let denial = match ask.kind {
-            RequestKind::Take => ask.known.first().copied().map(Denial::Held),
+        let denial = match request.kind {
+            RequestKind::Take => request.known.first().copied().map(Denial::Held),
             RequestKind::Keep => Some(Denial::Waits(from)),
             RequestKind::Return { ended: true } => Some(Denial::Outdated),
             RequestKind::Return { ended: false } => None,
         };
         Ok(SchemaResponse {
             denial,
-            newest: ask.term,
-            last: ask.last,
-            leases: [ask.last, ask.term].into(),
-            awaited: ask.kind == RequestKind::Take,
+            newest: request.term,
+            last: request.last,
+            leases: [request.last, request.term].into(),
+            awaited: request.kind == RequestKind::Take,
         })
     }
 
@@ -545,7 +553,7 @@ impl Agent {
         let shutdown = async {
             let _ = stopped.await;
         };
-        let serving = serve(
+        let serving = serve_peers(
             listener,
             credentials.clone(),
             host.clone(),

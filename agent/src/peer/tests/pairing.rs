@@ -1,7 +1,7 @@
 //! Pairing: what succeeds, and everything that must not.
 
 use super::*;
-use crate::peer::connect::connect;
+use crate::peer::connect::connect_tls;
 use crate::peer::convert;
 use crate::peer::pairing::PairingError;
 use pgaa_core::founding::Ballot;
@@ -55,15 +55,15 @@ async fn enrolment_makes_a_member_that_others_take() {
     let (one, two) = (Agent::start(1, &token).await, Agent::start(2, &token).await);
     let authority = authority(one.clocks.wall());
     let client = two.pairing(&token);
-    let ask = || PairingQuestion::Enrol {
+    let call = || PairingQuestion::Enrol {
         hello: hello(two.node),
         csr_der: two.credentials.csr().unwrap(),
     };
-    let refused = client.request(one.address, ask()).await;
+    let refused = client.request(one.address, call()).await;
     assert_eq!(code(refused), "no_authority");
     one.renew(&authority);
     *one.host.authority.lock().unwrap() = Some(authority);
-    let (_, answer) = client.request(one.address, ask()).await.unwrap();
+    let (_, answer) = client.request(one.address, call()).await.unwrap();
     let PairingAnswer::Enrolled(enrolled) = answer else {
         panic!("{answer:?}")
     };
@@ -90,21 +90,21 @@ async fn enrolment_makes_a_member_that_others_take() {
 async fn what_does_not_fit_is_named_and_changes_nothing() {
     let token = JoinToken::mint().unwrap();
     let (one, two) = (Agent::start(1, &token).await, Agent::start(2, &token).await);
-    let ask = async |client: PairingClient| client.request(one.address, question(two.node)).await;
+    let call = async |client: PairingClient| client.request(one.address, question(two.node)).await;
 
     let mut forged = JoinToken::mint().unwrap();
-    let unknown = ask(two.pairing(&forged)).await.unwrap_err();
+    let unknown = call(two.pairing(&forged)).await.unwrap_err();
     assert_eq!(unknown.code(), "unknown_token");
     assert!(
         unknown.to_string().contains("pgaa-agent token create"),
         "{unknown}"
     );
     forged.id = token.id.clone();
-    assert_eq!(code(ask(two.pairing(&forged)).await), "wrong_token");
+    assert_eq!(code(call(two.pairing(&forged)).await), "wrong_token");
 
     let other = Name::new("other").unwrap();
     let client = PairingClient::new(two.credentials.clone(), other, Some(token.clone()));
-    let wrong = ask(client).await.unwrap_err();
+    let wrong = call(client).await.unwrap_err();
     assert_eq!(wrong.code(), "wrong_cluster");
     assert!(wrong.to_string().contains("cluster.name"), "{wrong}");
 
@@ -113,9 +113,9 @@ async fn what_does_not_fit_is_named_and_changes_nothing() {
         .tokens
         .create(one.clocks.wall(), Duration::ZERO, None)
         .unwrap();
-    assert_eq!(code(ask(two.pairing(&short)).await), "expired_token");
+    assert_eq!(code(call(two.pairing(&short)).await), "expired_token");
     one.host.tokens.revoke(&token.id).unwrap();
-    assert_eq!(code(ask(two.pairing(&token)).await), "revoked_token");
+    assert_eq!(code(call(two.pairing(&token)).await), "revoked_token");
     assert!(one.asked().is_empty());
 }
 
@@ -141,8 +141,11 @@ async fn nobody_speaks_for_another_node() {
             ballot,
         }),
     ];
-    for ask in questions {
-        assert_eq!(code(client.request(one.address, ask).await), "malformed");
+    for request in questions {
+        assert_eq!(
+            code(client.request(one.address, request).await),
+            "malformed"
+        );
     }
     assert!(one.asked().is_empty());
 }
@@ -162,8 +165,11 @@ async fn a_member_s_uuid_is_worth_nothing_without_its_key() {
     let own = two.credentials.csr().unwrap();
     let stolen = impostor.credentials.csr().unwrap();
     let as_member = impostor.pairing(&token);
-    for ask in [question(id(2)), enrol(stolen.clone())] {
-        assert_eq!(code(as_member.request(one.address, ask).await), "other_key");
+    for request in [question(id(2)), enrol(stolen.clone())] {
+        assert_eq!(
+            code(as_member.request(one.address, request).await),
+            "other_key"
+        );
     }
     let member = two.pairing(&token);
     assert_eq!(
@@ -236,7 +242,7 @@ async fn man_in_the_middle(
             let (tcp, _) = listener.accept().await.unwrap();
             let acceptor = TlsAcceptor::from(inward.current().server.clone());
             let mut client = acceptor.accept(tcp).await.unwrap();
-            let mut onward = connect(&outward.current(), server).await.unwrap();
+            let mut onward = connect_tls(&outward.current(), server).await.unwrap();
             let _ = copy_bidirectional(&mut client, &mut onward.stream).await;
         }
     });
@@ -281,7 +287,7 @@ struct Raw {
 
 impl Raw {
     async fn dial(agent: &Agent, to: SocketAddr) -> Raw {
-        let connection = connect(&agent.credentials.current(), to).await.unwrap();
+        let connection = connect_tls(&agent.credentials.current(), to).await.unwrap();
         let exporter = connection.exporter;
         let stream = Mutex::new(Some(connection.stream));
         let connector = tower::service_fn(move |_: http::Uri| {
@@ -305,9 +311,9 @@ impl Raw {
         }
     }
 
-    async fn say(&self, said: Frame) {
+    async fn say(&self, frame: Frame) {
         self.send
-            .send(wire::PairingFrame { frame: Some(said) })
+            .send(wire::PairingFrame { frame: Some(frame) })
             .await
             .unwrap();
     }
@@ -335,7 +341,7 @@ fn start(node: NodeId, token: &JoinToken) -> wire::Start {
     wire::Start {
         protocol: 1,
         cluster_name: shop().to_string(),
-        node: convert::node_out(node),
+        node: convert::encode_node(node),
         token_id: token.id.to_string(),
         run: vec![0; 16],
     }
@@ -388,14 +394,14 @@ async fn a_connection_carries_one_pairing() {
 async fn frames_have_one_order() {
     let token = JoinToken::mint().unwrap();
     let (one, two) = (Agent::start(1, &token).await, Agent::start(2, &token).await);
-    let ask = || Frame::Ask(convert::ask_out(&question(two.node)));
+    let call = || Frame::Ask(convert::encode_request(&question(two.node)));
     let mut raw = Raw::dial(&two, one.address).await;
-    raw.say(ask()).await;
+    raw.say(call()).await;
     assert_eq!(raw.refusal().await, "malformed");
     let mut raw = Raw::dial(&two, one.address).await;
     raw.say(Frame::Start(start(two.node, &token))).await;
     assert!(matches!(raw.hear().await, Frame::Start(_)));
-    raw.say(ask()).await;
+    raw.say(call()).await;
     assert_eq!(raw.refusal().await, "malformed");
     let mut raw = Raw::dial(&two, one.address).await;
     raw.say(Frame::Start(wire::Start {
@@ -427,7 +433,7 @@ impl wire::pairing_server::Pairing for Mirror {
     ) -> Result<tonic::Response<Self::IntroduceStream>, tonic::Status> {
         let mut heard = request.into_inner();
         let (send, frames) = mpsc::channel(8);
-        let node = convert::node_out(self.0);
+        let node = convert::encode_node(self.0);
         tokio::spawn(async move {
             while let Ok(Some(mut frame)) = heard.message().await {
                 if let Some(Frame::Start(start)) = &mut frame.frame {
@@ -448,7 +454,7 @@ async fn a_server_must_prove_the_token_too() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let (taken, connections) = mpsc::channel(1);
-    let quiet = Arc::new(crate::peer::quiet::Quiet::new(two.clocks));
+    let quiet = Arc::new(crate::peer::quiet::WarningThrottle::new(two.clocks));
     let door = crate::peer::listener::Acceptor::new(evil, quiet, Box::new(|_| false));
     tokio::spawn(door.accept(listener, taken));
     let mirror = wire::pairing_server::PairingServer::new(Mirror(id(3)));

@@ -31,13 +31,15 @@ impl Authority {
         let (root, key) = (self.root(now)?, KeyPair::generate()?);
         // With the root's name it is a new key of the same CA, which the roots of earlier releases allow (RFC 5280, 6.1.4).
         let mut params = CertificateParams::default();
-        params.distinguished_name = same_name(names::parse(&root.certificate)?.subject())?;
+        params.distinguished_name =
+            same_name(names::parse_certificate(&root.certificate)?.subject())?;
         let mut signed = as_ca(params.clone(), 0, now)?;
         signed.use_authority_key_identifier_extension = true;
         let chain = signed.signed_by(&key, &root.issuer)?.der().to_vec();
         let mut sealed = root.key_pkcs8();
         let aad = Aad::from(&root.certificate);
-        let done = cipher(&key)?.seal_in_place_append_tag(nonce(), aad, &mut *sealed);
+        let done =
+            root_key_cipher(&key)?.seal_in_place_append_tag(fixed_nonce(), aad, &mut *sealed);
         done.map_err(|_| AuthorityError::Damaged)?;
         params.custom_extensions = vec![
             CustomExtension::from_oid_content(&names::CHAIN_OID, chain),
@@ -58,18 +60,18 @@ impl Authority {
     }
 
     pub(super) fn has_root_above(&self) -> bool {
-        names::extension(&self.certificate, ROOT_OID).is_some()
+        names::find_extension(&self.certificate, ROOT_OID).is_some()
     }
 
     fn root(&self, now: Wall) -> Result<Authority, AuthorityError> {
-        let Some(content) = names::extension(&self.certificate, ROOT_OID) else {
+        let Some(content) = names::find_extension(&self.certificate, ROOT_OID) else {
             return self.as_root(now);
         };
         let (sealed, root) =
             X509Certificate::from_der(content).map_err(|_| AuthorityError::Damaged)?;
         let mut sealed = Zeroizing::new(sealed.to_vec());
-        let key = cipher(self.issuer.key())?.open_in_place(
-            nonce(),
+        let key = root_key_cipher(self.issuer.key())?.open_in_place(
+            fixed_nonce(),
             Aad::from(root.as_raw()),
             &mut sealed,
         );
@@ -79,7 +81,10 @@ impl Authority {
     /// The CAs of earlier releases allow none below them, and Go's library applies that to a new key too. They get another
     /// certificate for the same key.
     fn as_root(&self, now: Wall) -> Result<Authority, AuthorityError> {
-        let (own, key) = (names::parse(&self.certificate)?, self.key_pkcs8());
+        let (own, key) = (
+            names::parse_certificate(&self.certificate)?,
+            self.key_pkcs8(),
+        );
         let constraints = own.basic_constraints().ok().flatten();
         if constraints.is_some_and(|it| it.value.path_len_constraint != Some(0)) {
             return Authority::from_parts(&key, &self.certificate);
@@ -92,7 +97,7 @@ impl Authority {
     }
 }
 
-fn cipher(key: &KeyPair) -> Result<LessSafeKey, AuthorityError> {
+fn root_key_cipher(key: &KeyPair) -> Result<LessSafeKey, AuthorityError> {
     let secret = Salt::new(HKDF_SHA256, b"pgaa root key").extract(key.serialized_der());
     let derived = secret
         .expand(&[], &AES_256_GCM)
@@ -101,6 +106,6 @@ fn cipher(key: &KeyPair) -> Result<LessSafeKey, AuthorityError> {
 }
 
 /// Each CA's key encrypts one message.
-fn nonce() -> Nonce {
+fn fixed_nonce() -> Nonce {
     Nonce::assume_unique_for_key([0; 12])
 }

@@ -95,7 +95,7 @@ impl Node {
             return Ok(json);
         }
         let client = Client::connect(&Sockets::One(self.agent_socket())).await?;
-        ask(client.with_patience(scaled(STATUS_MAX))).await
+        ask(client.with_timeout(scaled(STATUS_MAX))).await
     }
 
     /// Fails unless status has a finding with this code and these words.

@@ -314,9 +314,9 @@ fn new_keys(
         None => Authority::create(roster.decree.cluster, node.clocks.wall())?,
     };
     let keys = KeySet::create(authority, &node.trust.keys()?)?;
-    keys.keep(&node.settings.paths.state_dir)?;
+    keys.store(&node.settings.paths.state_dir)?;
     Ok(KeyChange {
-        ca: keys.print()?,
+        ca: keys.fingerprint()?,
         members,
         routine_after: None,
     })

@@ -27,7 +27,7 @@ impl<'a> MemberRows<'a> {
         request: fn(Vec<Key>) -> RowCheckRequest,
     ) -> Result<(ReadTime, Vec<RowState>), ComparisonFailure> {
         let answer = self.0.check(of, table, request(keys.to_vec())).await?;
-        let CheckAnswer::Seen(at, mut states) = answer else {
+        let CheckAnswer::States(at, mut states) = answer else {
             return Err(self.0.unexpected_answer(of));
         };
         // A row whose author isn't asked now (it is being resynchronized, or is excluded) may have been
@@ -79,7 +79,7 @@ impl Rows for MemberRows<'_> {
         table: &str,
         keys: &[Key],
     ) -> Result<(ReadTime, Vec<RowState>), ComparisonFailure> {
-        self.read(of, table, keys, RowCheckRequest::Look).await
+        self.read(of, table, keys, RowCheckRequest::States).await
     }
 
     async fn read_versions(

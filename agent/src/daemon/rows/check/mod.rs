@@ -91,7 +91,7 @@ pub async fn answer_request(
     }
     let needs_deletes = !matches!(request, RowCheckRequest::Versions(_));
     Ok(match request {
-        RowCheckRequest::Look(keys) | RowCheckRequest::Versions(keys) => {
+        RowCheckRequest::States(keys) | RowCheckRequest::Versions(keys) => {
             // Before the look: what is ordered by it is valid from then on.
             let (read_at, senders) = (
                 current_moment(node),
@@ -106,7 +106,7 @@ pub async fn answer_request(
             if named > 0 {
                 node.rows.notify_queued();
             }
-            CheckAnswer::Seen(read_at, states)
+            CheckAnswer::States(read_at, states)
         }
         RowCheckRequest::Begins(keys) => {
             CheckAnswer::Keys(sql.rows.keys_that_begin(table, &keys).await?)

@@ -37,9 +37,15 @@ const MESSAGES: [(&str, Again); 16] = [
         "roster",
         again!(wire::Roster, |m| decode_roster(Some(m)), encode_roster),
     ),
-    ("tokens", again!(wire::TokenSet, tokens, tokens_out)),
-    ("pairing", again!(wire::Ask, ask, ask_out)),
-    ("pairing-answer", again!(wire::Answer, answer, answer_out)),
+    (
+        "tokens",
+        again!(wire::TokenSet, decode_tokens, encode_tokens),
+    ),
+    ("pairing", again!(wire::Ask, decode_request, encode_request)),
+    (
+        "pairing-answer",
+        again!(wire::Answer, decode_answer, encode_answer),
+    ),
     (
         "members",
         again!(
@@ -100,26 +106,29 @@ const MESSAGES: [(&str, Again); 16] = [
         "compare",
         again!(
             wire::CompareRequest,
-            table_compare_request,
-            |(table, ask): &(String, _)| { table_compare_request_out(table, ask) }
+            decode_table_compare_request,
+            |(table, ask): &(String, _)| { encode_table_compare_request(table, ask) }
         ),
     ),
     (
         "compare-answer",
-        again!(wire::CompareReply, compare_answer, compare_answer_out),
+        again!(
+            wire::CompareReply,
+            decode_compare_answer,
+            encode_compare_answer
+        ),
     ),
     (
         "rows",
-        again!(wire::CheckRequest, row_check_request, |(table, ask): &(
-            String,
-            _
-        )| {
-            row_check_request_out(table, ask)
-        }),
+        again!(
+            wire::CheckRequest,
+            decode_row_check_request,
+            |(table, ask): &(String, _)| { encode_row_check_request(table, ask) }
+        ),
     ),
     (
         "rows-answer",
-        again!(wire::CheckReply, check_answer, check_answer_out),
+        again!(wire::CheckReply, decode_check_answer, encode_check_answer),
     ),
 ];
 
@@ -143,11 +152,15 @@ fn messages_of_other_versions_are_read_whole() {
             let bytes: Vec<u8> = bytes.collect();
             let known = MESSAGES.iter().find(|(known, _)| *known == name);
             let (name, again) = known.unwrap_or_else(|| panic!("{name} is gone"));
-            let told = format!("{name} of {}", path.display());
-            assert_eq!(again(&bytes).as_deref(), Some(bytes.as_slice()), "{told}");
+            let reported = format!("{name} of {}", path.display());
+            assert_eq!(
+                again(&bytes).as_deref(),
+                Some(bytes.as_slice()),
+                "{reported}"
+            );
             // What only a newer agent knows is left out.
             let newer = [bytes.as_slice(), &NEWER].concat();
-            assert_eq!(again(&newer), Some(bytes), "{told}, with a new field");
+            assert_eq!(again(&newer), Some(bytes), "{reported}, with a new field");
             seen.insert(*name);
         }
         assert!(seen.len() >= 16, "{}: only {seen:?}", path.display());
@@ -165,25 +178,28 @@ fn record() -> String {
         let mut make = Maker::new(seed);
         note("roster", encode_roster(&make.roster()).encode_to_vec());
         for question in pairing(&mut make) {
-            note("pairing", ask_out(&question).encode_to_vec());
+            note("pairing", encode_request(&question).encode_to_vec());
         }
         let response = Response::Hello(make.hello());
-        let told = PairingAnswer::Founding(response);
-        note("pairing-answer", answer_out(&told).encode_to_vec());
+        let reported = PairingAnswer::Founding(response);
+        note("pairing-answer", encode_answer(&reported).encode_to_vec());
         let (after, change) = (make.maybe(|make| LineageId(make.uuid())), make.change());
-        let asked = MembershipRequest {
+        let request = MembershipRequest {
             question: MembershipQuestion::Decided { after, change },
             about: make.maybe(Maker::node),
         };
-        note("members", encode_membership_request(&asked).encode_to_vec());
+        note(
+            "members",
+            encode_membership_request(&request).encode_to_vec(),
+        );
         let verdict = MemberVerdict::Yes(make.maybe(|make| (make.attempt(), make.change())));
-        let told = MembershipAnswer {
+        let reported = MembershipAnswer {
             verdict,
             answers: true,
         };
         note(
             "members-answer",
-            encode_membership_answer(&told).encode_to_vec(),
+            encode_membership_answer(&reported).encode_to_vec(),
         );
         joins(&mut make, &mut note);
         schema_leases(&mut make, &mut note);
@@ -194,7 +210,7 @@ fn record() -> String {
     let (now, day) = (Wall(1_700_000_000_000), Duration::from_secs(86_400));
     known.create(now, day, Some(2)).unwrap();
     known.create(now, day, None).unwrap();
-    note("tokens", tokens_out(&known.share()).encode_to_vec());
+    note("tokens", encode_tokens(&known.share()).encode_to_vec());
     text
 }
 
@@ -215,13 +231,13 @@ fn pairing(make: &mut Maker) -> [PairingQuestion; 3] {
 
 fn joins(make: &mut Maker, note: &mut impl FnMut(&str, Vec<u8>)) {
     let (joiner, epoch) = (make.node(), make.0.random());
-    let asked = JoinLeaseRequest {
+    let request = JoinLeaseRequest {
         joiner,
         epoch,
         kind: LeaseKind::Acquire,
         ttl: Duration::from_secs(30),
     };
-    note("join", encode_join_lease_request(&asked).encode_to_vec());
+    note("join", encode_join_lease_request(&request).encode_to_vec());
     let reason = "another node joins".to_owned();
     let verdict = match make.maybe(Maker::node) {
         Some(holder) => LeaseVerdict::Denied {
@@ -230,12 +246,15 @@ fn joins(make: &mut Maker, note: &mut impl FnMut(&str, Vec<u8>)) {
         },
         None => LeaseVerdict::Granted,
     };
-    let told = LeaseAnswer {
+    let reported = LeaseAnswer {
         verdict,
         epoch,
         roster: make.roster(),
     };
-    note("join-answer", encode_lease_answer(&told).encode_to_vec());
+    note(
+        "join-answer",
+        encode_lease_answer(&reported).encode_to_vec(),
+    );
     let subscription = "4642200_33ac98d8".to_owned();
     for step in [
         MemberStep::Facts,
@@ -254,22 +273,22 @@ fn joins(make: &mut Maker, note: &mut impl FnMut(&str, Vec<u8>)) {
         MemberStep::Commit,
         MemberStep::Withdraw,
     ] {
-        let asked = StepRequest {
+        let request = StepRequest {
             joiner,
             epoch,
             sequence: 7,
             step,
         };
-        note("step", encode_step_request(&asked).encode_to_vec());
+        note("step", encode_step_request(&request).encode_to_vec());
     }
-    for told in [
+    for reported in [
         StepAnswer::Done,
         StepAnswer::Absent,
         StepAnswer::Position(Lsn(make.0.random())),
         StepAnswer::Heartbeat(make.0.random()),
         StepAnswer::Origins([("pgl_shop_a".to_owned(), Lsn(5))].into()),
     ] {
-        note("step-answer", encode_step_answer(&told).encode_to_vec());
+        note("step-answer", encode_step_answer(&reported).encode_to_vec());
     }
 }
 
@@ -279,27 +298,30 @@ fn schema_leases(make: &mut Maker, note: &mut impl FnMut(&str, Vec<u8>)) {
         RequestKind::Keep,
         RequestKind::Return { ended: true },
     ] {
-        let asked = SchemaRequest {
+        let request = SchemaRequest {
             kind,
             term: Term(9),
             last: Term(8),
             known: make.many(Maker::node).into_iter().collect(),
         };
-        note("schema", encode_schema_request(&asked).encode_to_vec());
+        note("schema", encode_schema_request(&request).encode_to_vec());
     }
     for denial in [
         None,
         Some(Denial::Held(make.node())),
         Some(Denial::Outdated),
     ] {
-        let told = SchemaResponse {
+        let reported = SchemaResponse {
             denial,
             newest: Term(9),
             last: Term(8),
             leases: [Term(7), Term(9)].into(),
             awaited: true,
         };
-        note("schema-answer", encode_schema_answer(&told).encode_to_vec());
+        note(
+            "schema-answer",
+            encode_schema_answer(&reported).encode_to_vec(),
+        );
     }
 }
 
@@ -309,19 +331,19 @@ fn rows(note: &mut impl FnMut(&str, Vec<u8>)) {
         after: Some(key.clone()),
         upto: None,
     };
-    let piece = ObjectName {
+    let object = ObjectName {
         kind: "column".to_owned(),
         name: "public.orders.id".to_owned(),
     };
-    for asked in [
+    for request in [
         TableCompareRequest::Digest(range.clone()),
         TableCompareRequest::Bound(range.clone(), 500),
         TableCompareRequest::Rows(range.clone()),
-        TableCompareRequest::Look(vec![key.clone()]),
+        TableCompareRequest::HashesByKey(vec![key.clone()]),
         TableCompareRequest::Beat,
         TableCompareRequest::Heartbeats,
-        TableCompareRequest::Pieces(vec![table.to_owned()], Some(piece.clone())),
-        TableCompareRequest::Definitions(vec![piece.clone()], 100),
+        TableCompareRequest::Objects(vec![table.to_owned()], Some(object.clone())),
+        TableCompareRequest::Definitions(vec![object.clone()], 100),
         TableCompareRequest::Orphans(range),
         TableCompareRequest::OrphansAmong(vec![key.clone()]),
         TableCompareRequest::Unreplicated,
@@ -330,7 +352,7 @@ fn rows(note: &mut impl FnMut(&str, Vec<u8>)) {
     ] {
         note(
             "compare",
-            table_compare_request_out(table, &asked).encode_to_vec(),
+            encode_table_compare_request(table, &request).encode_to_vec(),
         );
     }
     let definition = Definition {
@@ -342,7 +364,7 @@ fn rows(note: &mut impl FnMut(&str, Vec<u8>)) {
         rows: 3,
         hash: [4, -4],
     };
-    for told in [
+    for reported in [
         CompareAnswer::Digest(-5, digest),
         CompareAnswer::Digests([(table.to_owned(), (-5, digest))].into()),
         CompareAnswer::Tables(vec![table.to_owned()]),
@@ -350,10 +372,13 @@ fn rows(note: &mut impl FnMut(&str, Vec<u8>)) {
         CompareAnswer::Rows([(key.clone(), [2, -2])].into()),
         CompareAnswer::Beat(17),
         CompareAnswer::Heartbeats([(NodeId(Uuid::from_u128(3)), 17)].into()),
-        CompareAnswer::Pieces(([(piece.clone(), [3, -3])].into(), true)),
-        CompareAnswer::Definitions([(piece, definition)].into()),
+        CompareAnswer::Objects(([(object.clone(), [3, -3])].into(), true)),
+        CompareAnswer::Definitions([(object, definition)].into()),
     ] {
-        note("compare-answer", compare_answer_out(&told).encode_to_vec());
+        note(
+            "compare-answer",
+            encode_compare_answer(&reported).encode_to_vec(),
+        );
     }
     let stamp = Stamp {
         at_us: 1_700_000_000_000_000,
@@ -364,7 +389,7 @@ fn rows(note: &mut impl FnMut(&str, Vec<u8>)) {
         ("note".to_owned(), None),
     ];
     let content = Content::Values(values.into());
-    let looked = ReadTime { run: 5, at_ms: 6 };
+    let read_at = ReadTime { run: 5, at_ms: 6 };
     let repair = Repair {
         collision: None,
         key: key.clone(),
@@ -374,17 +399,20 @@ fn rows(note: &mut impl FnMut(&str, Vec<u8>)) {
             content: content.clone(),
         }),
         rule: "newer".to_owned(),
-        read_at: looked,
+        read_at,
     };
-    for asked in [
-        RowCheckRequest::Look(vec![key.clone()]),
+    for request in [
+        RowCheckRequest::States(vec![key.clone()]),
         RowCheckRequest::Begins(vec![key.clone()]),
         RowCheckRequest::Values(vec![(key.clone(), 901)]),
         RowCheckRequest::Part((key.clone(), 901), "note".to_owned(), 1_000),
         RowCheckRequest::Repair(vec![repair]),
         RowCheckRequest::Referrers(key.clone()),
     ] {
-        note("rows", row_check_request_out(table, &asked).encode_to_vec());
+        note(
+            "rows",
+            encode_row_check_request(table, &request).encode_to_vec(),
+        );
     }
     let version = Version {
         stamp: Some(stamp),
@@ -392,15 +420,15 @@ fn rows(note: &mut impl FnMut(&str, Vec<u8>)) {
         token: 901,
         repaired: true,
     };
-    let seen = RowState {
+    let state = RowState {
         row: Some(version),
         deleted_us: Some(8),
         deletes_since_us: Some(9),
         ordered: true,
         skipped_us: Some(10),
     };
-    for told in [
-        CheckAnswer::Seen(looked, vec![seen, RowState::default()]),
+    for reported in [
+        CheckAnswer::States(read_at, vec![state, RowState::default()]),
         CheckAnswer::Keys([key.clone()].into()),
         CheckAnswer::Values(vec![Some(content), None]),
         CheckAnswer::Repaired(vec![
@@ -410,6 +438,9 @@ fn rows(note: &mut impl FnMut(&str, Vec<u8>)) {
             RepairOutcome::Refused("no".to_owned()),
         ]),
     ] {
-        note("rows-answer", check_answer_out(&told).encode_to_vec());
+        note(
+            "rows-answer",
+            encode_check_answer(&reported).encode_to_vec(),
+        );
     }
 }
