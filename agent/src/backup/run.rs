@@ -86,7 +86,7 @@ impl Invocation<'_> {
             .filter(|(name, _)| !name.to_string_lossy().starts_with("PGBACKREST_"));
         command.envs(kept).env("LC_ALL", "C");
         // Its sessions must not get the timeouts and defaults that are meant for applications.
-        pinned::environment(command.as_std_mut(), &[]);
+        pinned::set_environment(command.as_std_mut(), &[]);
         command
             .current_dir("/")
             .stdin(held)

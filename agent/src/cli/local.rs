@@ -81,7 +81,7 @@ pub fn provision(global: &Global) -> Result<Exit, CommandFailure> {
     }
     let owner = Owner::of(&settings.postgres.data_dir).map_err(anyhow::Error::from)?;
     let state_dir = &settings.paths.state_dir;
-    let restore = owner.act(|| -> anyhow::Result<_> {
+    let restore = owner.run_as(|| -> anyhow::Result<_> {
         if let Some(command) = found::unfinished_command(state_dir)? {
             anyhow::bail!(command);
         }
@@ -95,7 +95,8 @@ pub fn provision(global: &Global) -> Result<Exit, CommandFailure> {
         print("the agent finishes the restore of the database\n")?;
         return Ok(Exit::Ok);
     }
-    let report = postgres::provision(&settings).context("PostgreSQL can't be provisioned")?;
+    let report =
+        postgres::provision_server(&settings).context("PostgreSQL can't be provisioned")?;
     for done in &report.done {
         print(&format!("{done}\n"))?;
     }
@@ -135,7 +136,7 @@ pub fn before_start(global: &Global, instance: &str) -> Result<Exit, CommandFail
         return Ok(Exit::Ok);
     }
     let Loaded { settings, .. } = session::load(global)?;
-    let done = postgres::instance::provision::refresh(&settings, instance);
+    let done = postgres::instance::provision::refresh_before_start(&settings, instance);
     for line in done.context("PostgreSQL's settings can't be updated")? {
         print(&format!("{line}\n"))?;
     }

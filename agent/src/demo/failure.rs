@@ -44,7 +44,7 @@ fn section(title: &str, path: &Path, owner: &Owner) -> String {
     // The agents' logs are ours, the servers' their user's.
     let own = fs::read(path).ok();
     let bytes = own
-        .or_else(|| owner.act(|| fs::read(path).ok()).ok().flatten())
+        .or_else(|| owner.run_as(|| fs::read(path).ok()).ok().flatten())
         .unwrap_or_default();
     let start = bytes.len().saturating_sub(BYTES_MAX);
     let text = String::from_utf8_lossy(&bytes[start..]);
@@ -56,7 +56,7 @@ fn section(title: &str, path: &Path, owner: &Owner) -> String {
 /// What pg_ctl wrote, and the newest plain file of the logging collector.
 fn server_logs(at: &NodePlace, owner: &Owner) -> Vec<PathBuf> {
     let data = at.data();
-    let files = owner.act(|| {
+    let files = owner.run_as(|| {
         let entries = fs::read_dir(data.join("log"))
             .into_iter()
             .flatten()

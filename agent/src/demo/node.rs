@@ -73,7 +73,7 @@ impl DemoNodePlan {
             .with_context(|| format!("{} can't be written", self.at.config.display()))?;
         let mut command = self.owner.command(&self.program);
         self.complete(&mut command, "provision");
-        owner::run(&mut command, PROVISION_MAX)?;
+        owner::run_to_end(&mut command, PROVISION_MAX)?;
         Ok(())
     }
 
@@ -125,7 +125,7 @@ impl DemoNodePlan {
     /// The first line of postmaster.pid is the process id of the server.
     fn postmaster(&self) -> Result<Mark> {
         let file = self.at.data().join("postmaster.pid");
-        let text = self.owner.act(|| fs::read_to_string(&file))??;
+        let text = self.owner.run_as(|| fs::read_to_string(&file))??;
         let pid = text
             .lines()
             .next()
@@ -137,7 +137,7 @@ impl DemoNodePlan {
     /// Makes the role of the psql lines, over the Unix socket: the gate is shut for all others.
     fn create_role(&self) -> Result<()> {
         let mut command = self.owner.command(&self.bin_dir.join("psql"));
-        pinned::environment(&mut command, &[]);
+        pinned::set_environment(&mut command, &[]);
         command.args([
             "--no-psqlrc",
             "--quiet",
@@ -180,7 +180,8 @@ impl DemoNodePlan {
 /// directory that is closed to others (root's home, say).
 pub fn program_for(owner: &Owner, place: &DemoDirectory) -> Result<PathBuf> {
     let program = std::env::current_exe().context("the path of this program is unknown")?;
-    let reached = owner.act(|| fs::metadata(&program).is_ok() && File::open(&program).is_ok())?;
+    let reached =
+        owner.run_as(|| fs::metadata(&program).is_ok() && File::open(&program).is_ok())?;
     let for_all = fs::metadata(&program)?.permissions().mode() & 0o001 != 0;
     if !geteuid().is_root() || (reached && for_all) {
         return Ok(program);

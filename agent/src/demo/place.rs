@@ -73,7 +73,7 @@ impl NodePlace {
         owner.take_over(&self.directory)?;
         for (part, mode) in [("sock", 0o755), ("run", 0o755), ("state", 0o700)] {
             let path = self.directory.join(part);
-            owner.act(|| fs::DirBuilder::new().mode(mode).create(&path))??;
+            owner.run_as(|| fs::DirBuilder::new().mode(mode).create(&path))??;
         }
         Ok(())
     }
@@ -129,7 +129,7 @@ impl DemoDirectory {
                 name.to_string_lossy()
             );
         }
-        let reached = owner.act(|| fs::read_dir(&self.directory).map(drop))?;
+        let reached = owner.run_as(|| fs::read_dir(&self.directory).map(drop))?;
         ensure!(
             reached.is_ok(),
             "the user {} can't reach {shown}: a directory above it is closed to others; choose \

@@ -25,7 +25,7 @@ mod tables;
 
 pub use backup::recovery::{RecoveryProgress, recovery_progress};
 pub use checkup::examine_database;
-pub use client::session::{ServerPlace, SqlError};
+pub use client::session::{ServerAddress, SqlError};
 pub use client::wire::{ServerRefusal, WireError};
 pub use conflicts::expiry::{Expired, Expiry};
 pub use copy::target::{CopyInto, CopySession};
@@ -33,11 +33,11 @@ pub use ddl::changes::PastChange;
 pub use ddl::lease::{LeaseListener, LeaseObservation};
 pub use ddl::sequences::{SequenceCheck, SequenceFix};
 pub use home::HomeConnection;
-pub use instance::gate::{admit, refresh_access, set_gate};
+pub use instance::gate::{admit_members, refresh_access, set_gate};
 pub use instance::hba::Gate;
 pub use instance::inspect::Inspector;
 pub use instance::provision::{
-    archive_file, confirm_stored_file, provision, standbys_file, wal_disk, write_conf,
+    archive_file, confirm_stored_file, provision_server, standbys_file, wal_disk, write_conf,
 };
 pub use instance::server::{Restart, is_instance, restart, start_by_systemd};
 pub use prepare::DatabaseIdentity;

@@ -5,8 +5,8 @@
 //! [sweep](pgaa_core::sweep). Only looks.
 
 use super::client::purpose::Purpose;
-use super::client::session::ServerPlace;
-use super::client::session::{Session, SqlError, chain, column, sql};
+use super::client::session::ServerAddress;
+use super::client::session::{Session, SqlError, column, error_chain, sql};
 use super::instance::audit::{self, Audit};
 use super::instance::required::RequiredSettings;
 use super::instance::setting_rows;
@@ -122,12 +122,12 @@ struct ObservationContext {
 
 impl ObservationCache {
     /// Makes the next look read everything.
-    fn forget(&mut self) {
+    fn invalidate(&mut self) {
         self.committed = None;
         self.slow = None;
         self.untrusted_code = None;
         // A connection to the database "postgres" is of no use once ours exists.
-        self.session = self.session.take().filter(|looking| looking.in_mesh);
+        self.session = self.session.take().filter(|connection| connection.in_mesh);
     }
 }
 
@@ -159,38 +159,38 @@ impl Observer {
     pub async fn compare_settings_with(&self, needed: RequiredSettings) {
         let mut watch = self.watch.lock().await;
         watch.needed = Some(needed);
-        watch.forget();
+        watch.invalidate();
     }
 
     /// Looks at the server. Never fails: what can't be seen is unknown, with the reason.
     pub async fn observe(&self, clocks: Clocks) -> Fact<PostgresFacts> {
         let begun = clocks.mono();
         loop {
-            match self.attempt(clocks).await {
+            match self.try_observe(clocks).await {
                 Ok(facts) => return Fact::Known(facts),
                 Err(
                     SqlError::TimedOut { .. } | SqlError::Refused { .. } | SqlError::Lost { .. },
                 ) if clocks.mono().since(begun) < RETRIES_MAX => {
                     tokio::time::sleep(RETRY_PAUSE).await
                 }
-                Err(error) => return Fact::Unknown(chain(&error)),
+                Err(error) => return Fact::Unknown(error_chain(&error)),
             }
         }
     }
 
-    async fn attempt(&self, clocks: Clocks) -> Result<PostgresFacts, SqlError> {
+    async fn try_observe(&self, clocks: Clocks) -> Result<PostgresFacts, SqlError> {
         let now = clocks.mono();
         self.pool.close_idle(now);
         let mut watch = self.watch.lock().await;
         if self.pool.take_change() {
-            watch.forget();
+            watch.invalidate();
         }
-        let looking = match watch.session.take().filter(|l| !l.session.is_closed()) {
-            Some(looking) => Ok(looking),
+        let connection = match watch.session.take().filter(|l| !l.session.is_closed()) {
+            Some(connection) => Ok(connection),
             None => {
                 // The server may have restarted, with other settings.
-                watch.forget();
-                connect(&self.pool.place, &self.pool.database).await
+                watch.invalidate();
+                connect_for_observation(&self.pool.address, &self.pool.database).await
             }
         };
         let glance = ObservationContext {
@@ -198,34 +198,34 @@ impl Observer {
             now,
             prepared: false,
         };
-        let mut looking = looking?;
+        let mut connection = connection?;
         // After an error the session is dropped: what state it is in isn't known.
-        let facts = self.look(&mut watch, &mut looking, glance).await?;
-        watch.session = Some(looking);
+        let facts = self.read_facts(&mut watch, &mut connection, glance).await?;
+        watch.session = Some(connection);
         Ok(facts)
     }
 
-    async fn look(
+    async fn read_facts(
         &self,
         watch: &mut ObservationCache,
-        looking: &mut ObservationSession,
+        connection: &mut ObservationSession,
         mut glance: ObservationContext,
     ) -> Result<PostgresFacts, SqlError> {
-        let session = &looking.session;
-        if !looking.prepared {
+        let session = &connection.session;
+        if !connection.prepared {
             supported_format(session, schema::newest_migration()).await?;
             let mut facts = PostgresFacts::default();
-            let ours = server(session, &mut facts).await?;
-            looking.prepared = looking.in_mesh && ours && facts.pglogical.is_some();
+            let ours = read_server(session, &mut facts).await?;
+            connection.prepared = connection.in_mesh && ours && facts.pglogical.is_some();
             if !ours {
                 // A restore or an operator may have replaced the database.
                 self.pool.migrated.store(false, Ordering::Relaxed);
             }
-            if !looking.prepared {
+            if !connection.prepared {
                 // The tables of the database "postgres" are nobody's business.
-                if looking.in_mesh {
-                    let print = fingerprint(session, false).await?;
-                    self.structure(watch, session, print, glance, &mut facts)
+                if connection.in_mesh {
+                    let print = read_fingerprint(session, false).await?;
+                    self.refresh_structure(watch, session, print, glance, &mut facts)
                         .await?;
                 }
                 return Ok(facts);
@@ -234,24 +234,24 @@ impl Observer {
         let mut facts = PostgresFacts::default();
         let routes = async {
             match self.pool.migrated.load(Ordering::Relaxed) {
-                true => routes::read(session).await.map(Some),
+                true => routes::read_routes(session).await.map(Some),
                 false => Ok(None),
             }
         };
         // Before the subscriptions: the position of one whose spool is drained includes all of that.
         let receivers = match self.pool.migrated.load(Ordering::Relaxed) {
-            true => super::replication::receivers::read(session, true).await?,
+            true => super::replication::receivers::read_receivers(session, true).await?,
             false => BTreeMap::new(),
         };
         let changes = catalog_changes(session, self.pool.migrated.load(Ordering::Relaxed));
         let (ours, local, slots, subscriptions, routes, heartbeats, activity, changes) = tokio::try_join!(
-            server(session, &mut facts),
-            local(session),
-            slots(session),
-            subscriptions(session),
+            read_server(session, &mut facts),
+            read_local(session),
+            read_slots(session),
+            read_subscriptions(session),
             routes,
-            heartbeats(session),
-            activity(session),
+            read_heartbeats(session),
+            read_activity(session),
             changes,
         )?;
         let known = watch.committed.take();
@@ -263,9 +263,9 @@ impl Observer {
         let changes = changes.map(|(count, loaded)| (before.map_or(count, |it| it.0), loaded));
         facts.catalog_changes = changes.as_ref().map(|(count, _)| *count);
         let committed = self
-            .committed(session, known, (activity, changes), glance.now)
+            .committed_facts(session, known, (activity, changes), glance.now)
             .await?;
-        looking.prepared = ours;
+        connection.prepared = ours;
         facts.activity = Some(activity);
         facts.roles = committed.roles.clone();
         (facts.epoch, facts.local_node) = local;
@@ -286,20 +286,20 @@ impl Observer {
                 receiver.add_to(&mut subscription.order);
             }
         }
-        facts.heartbeats = heard(&mut watch.heard, heartbeats, glance.now);
+        facts.heartbeats = stamp_heartbeats(&mut watch.heard, heartbeats, glance.now);
         glance.prepared = true;
         // An update of the extension may bring functions that everybody may execute.
         let extension = facts.pglogical.as_deref().unwrap_or_default();
         let fingerprint = format!("{} {extension}", committed.fingerprint);
         watch.committed = Some(committed);
-        self.structure(watch, session, fingerprint, glance, &mut facts)
+        self.refresh_structure(watch, session, fingerprint, glance, &mut facts)
             .await?;
         facts.queued_indexes = self.ddl.queued_indexes(session).await?;
         Ok(facts)
     }
 
     /// From the last look, unless something was committed since.
-    async fn committed(
+    async fn committed_facts(
         &self,
         session: &Session,
         known: Option<CommittedFacts>,
@@ -319,7 +319,11 @@ impl Observer {
         };
         let fingerprint = match unchanged {
             Some(fingerprint) => fingerprint,
-            None => session.patiently(fingerprint(session, true)).await?,
+            None => {
+                session
+                    .with_long_timeout(read_fingerprint(session, true))
+                    .await?
+            }
         };
         Ok(CommittedFacts {
             version,
@@ -331,7 +335,7 @@ impl Observer {
     }
 
     /// The slow part: from the last look where nothing says that it has changed.
-    async fn structure(
+    async fn refresh_structure(
         &self,
         watch: &mut ObservationCache,
         session: &Session,
@@ -359,8 +363,8 @@ impl Observer {
                     .filter(|_| slow.fingerprint == fingerprint),
                 ..slow.catalog
             });
-            let catalog = self.catalog(session, known, glance, facts).await?;
-            let (audit, backstop_bytes) = audited(session, watch.needed.as_ref()).await?;
+            let catalog = self.catalog_facts(session, known, glance, facts).await?;
+            let (audit, backstop_bytes) = read_audit(session, watch.needed.as_ref()).await?;
             let slow = SlowFacts {
                 newest: fingerprint.clone(),
                 fingerprint,
@@ -374,7 +378,7 @@ impl Observer {
         }
         if prepared {
             facts.untrusted_code = self
-                .code(watch, session, facts.catalog_changes, now)
+                .untrusted_code(watch, session, facts.catalog_changes, now)
                 .await?;
         }
         if let Some(slow) = &watch.slow {
@@ -403,7 +407,7 @@ impl Observer {
     }
 
     /// From the last reading, unless a catalog has changed or a sweep is due.
-    async fn catalog(
+    async fn catalog_facts(
         &self,
         session: &Session,
         known: Option<CatalogFacts>,
@@ -435,10 +439,14 @@ impl Observer {
         let begun = clocks.mono();
         let (excluded, in_mesh) = (&self.pool.excluded_schemas, facts.local_node.is_some());
         // With thousands of tables a busy server is slow at this, but not down.
-        let read = tables::read(session, excluded, prepared, migrated, in_mesh);
-        let structure = session.patiently(read).await?;
+        let read = tables::read_structure(session, excluded, prepared, migrated, in_mesh);
+        let structure = session.with_long_timeout(read).await?;
         let access_wrong = match prepared {
-            true => session.patiently(self.ddl.wrong_access(session)).await?,
+            true => {
+                session
+                    .with_long_timeout(self.ddl.wrong_access(session))
+                    .await?
+            }
             false => Vec::new(),
         };
         let pause = (clocks.mono().since(begun) * REREAD_SHARE).clamp(REREAD_PAUSE, REREAD);
@@ -453,7 +461,7 @@ impl Observer {
     }
 
     /// The list of untrusted code, from the last look for a while.
-    async fn code(
+    async fn untrusted_code(
         &self,
         watch: &mut ObservationCache,
         session: &Session,
@@ -474,7 +482,9 @@ impl Observer {
             None => (
                 now,
                 changes,
-                session.patiently(self.ddl.untrusted_code(session)).await?,
+                session
+                    .with_long_timeout(self.ddl.untrusted_code(session))
+                    .await?,
             ),
         };
         let code = known.2.clone();
@@ -484,15 +494,18 @@ impl Observer {
 }
 
 /// Connects to the mesh's database, or to `postgres` while that one isn't there.
-async fn connect(place: &ServerPlace, database: &str) -> Result<ObservationSession, SqlError> {
-    match Session::open(place, database, Purpose::Observe).await {
+async fn connect_for_observation(
+    address: &ServerAddress,
+    database: &str,
+) -> Result<ObservationSession, SqlError> {
+    match Session::open(address, database, Purpose::Observe).await {
         Ok(session) => Ok(ObservationSession {
             session,
             in_mesh: true,
             prepared: false,
         }),
         Err(error) if error.no_such_database() => {
-            let session = Session::open(place, "postgres", Purpose::Observe).await?;
+            let session = Session::open(address, "postgres", Purpose::Observe).await?;
             Ok(ObservationSession {
                 session,
                 in_mesh: false,
@@ -503,18 +516,18 @@ async fn connect(place: &ServerPlace, database: &str) -> Result<ObservationSessi
     }
 }
 
-fn lsn(position: PgLsn) -> Lsn {
+fn to_lsn(position: PgLsn) -> Lsn {
     Lsn(position.into())
 }
 
 /// Fills in what the server says of itself; returns whether our schema is there.
-async fn server(session: &Session, facts: &mut PostgresFacts) -> Result<bool, SqlError> {
+async fn read_server(session: &Session, facts: &mut PostgresFacts) -> Result<bool, SqlError> {
     let sql = sql!("server");
     let row = session.row(&sql, &[]).await?;
     facts.version_num = column::<i32>(sql.name, &row, 0)?.unsigned_abs();
     facts.in_recovery = column(sql.name, &row, 1)?;
     facts.system_identifier = column::<i64>(sql.name, &row, 2)?.cast_unsigned();
-    facts.wal = lsn(column(sql.name, &row, 3)?);
+    facts.wal = to_lsn(column(sql.name, &row, 3)?);
     facts.pglogical = column(sql.name, &row, 4)?;
     facts.is_ordered = column(sql.name, &row, 6)?;
     column(sql.name, &row, 5)
@@ -522,7 +535,7 @@ async fn server(session: &Session, facts: &mut PostgresFacts) -> Result<bool, Sq
 
 type Local = (Option<DataEpoch>, Option<(String, String)>);
 
-async fn local(session: &Session) -> Result<Local, SqlError> {
+async fn read_local(session: &Session) -> Result<Local, SqlError> {
     let sql = sql!("local");
     let row = session.row(&sql, &[]).await?;
     let epoch: Option<Uuid> = column(sql.name, &row, 0)?;
@@ -531,7 +544,7 @@ async fn local(session: &Session) -> Result<Local, SqlError> {
     Ok((epoch.map(DataEpoch), name.zip(dsn)))
 }
 
-async fn slots(session: &Session) -> Result<BTreeMap<String, SlotFacts>, SqlError> {
+async fn read_slots(session: &Session) -> Result<BTreeMap<String, SlotFacts>, SqlError> {
     let sql = sql!("slots");
     let rows = session.rows(&sql, &[]).await?;
     let slot = |row: &Row| {
@@ -539,7 +552,7 @@ async fn slots(session: &Session) -> Result<BTreeMap<String, SlotFacts>, SqlErro
             active: column(sql.name, row, 1)?,
             wal_status: column(sql.name, row, 2)?,
             retained_bytes: column::<i64>(sql.name, row, 3)?.unsigned_abs(),
-            confirmed: lsn(column(sql.name, row, 4)?),
+            confirmed: to_lsn(column(sql.name, row, 4)?),
             sender: column(sql.name, row, 5)?,
             recreated: false,
         };
@@ -549,7 +562,7 @@ async fn slots(session: &Session) -> Result<BTreeMap<String, SlotFacts>, SqlErro
 }
 
 /// With them comes [`PostgresFacts::anomalies`].
-async fn subscriptions(
+async fn read_subscriptions(
     session: &Session,
 ) -> Result<(BTreeMap<String, SubscriptionFacts>, Option<u64>), SqlError> {
     let sql = sql!("subscriptions");
@@ -565,7 +578,7 @@ async fn subscriptions(
             sync_status: status.map(|status| char::from(status.cast_unsigned())),
             origin: column(sql.name, row, 7)?,
             dsn: column(sql.name, row, 8)?,
-            position: lsn(column(sql.name, row, 9)?),
+            position: to_lsn(column(sql.name, row, 9)?),
             order: routes::order_facts(sql.name, row, 11)?,
         };
         Ok((column(sql.name, row, 0)?, facts))
@@ -575,7 +588,7 @@ async fn subscriptions(
     Ok((subscriptions, rows.iter().filter_map(count).max()))
 }
 
-async fn heartbeats(session: &Session) -> Result<Vec<(NodeId, HeartbeatFacts)>, SqlError> {
+async fn read_heartbeats(session: &Session) -> Result<Vec<(NodeId, HeartbeatFacts)>, SqlError> {
     let sql = sql!("heartbeats");
     let rows = session.rows(&sql, &[]).await?;
     let heartbeat = |row: &Row| {
@@ -592,7 +605,7 @@ async fn heartbeats(session: &Session) -> Result<Vec<(NodeId, HeartbeatFacts)>, 
 }
 
 /// Adds when this agent first saw each number.
-fn heard(
+fn stamp_heartbeats(
     heard: &mut BTreeMap<NodeId, (u64, Mono)>,
     found: Vec<(NodeId, HeartbeatFacts)>,
     now: Mono,
@@ -609,7 +622,7 @@ fn heard(
     found.into_iter().map(stamp).collect()
 }
 
-async fn activity(session: &Session) -> Result<i64, SqlError> {
+async fn read_activity(session: &Session) -> Result<i64, SqlError> {
     let sql = sql!("activity");
     column(sql.name, &session.row(&sql, &[]).await?, 0)
 }
@@ -626,7 +639,7 @@ async fn catalog_changes(
     Ok(column::<Option<i64>>(sql.name, &row, 0)?.zip(Some(column(sql.name, &row, 1)?)))
 }
 
-async fn fingerprint(session: &Session, prepared: bool) -> Result<String, SqlError> {
+async fn read_fingerprint(session: &Session, prepared: bool) -> Result<String, SqlError> {
     let sql = sql!("fingerprint");
     let set = sql!("set_fingerprint");
     let catalogs = session.row(&sql, &[]);
@@ -643,7 +656,7 @@ async fn fingerprint(session: &Session, prepared: bool) -> Result<String, SqlErr
 
 /// Compares the settings with what is needed; nothing differs while nobody has said what is.
 /// With it comes the limit that our file sets for what slots hold back, bytes.
-async fn audited(
+async fn read_audit(
     session: &Session,
     needed: Option<&RequiredSettings>,
 ) -> Result<(Audit, Option<u64>), SqlError> {
@@ -652,7 +665,7 @@ async fn audited(
     };
     let (settings, files) = setting_rows(session).await?;
     Ok((
-        audit::audit(&settings, &files, needed),
+        audit::audit_settings(&settings, &files, needed),
         audit::backstop_bytes(&settings),
     ))
 }
@@ -687,12 +700,13 @@ mod tests {
             seen_at: Mono::default(),
         };
         let mut kept = BTreeMap::new();
-        let mut look =
-            |number, now| heard(&mut kept, vec![(node, facts(number))], Mono(now))[&node].seen_at;
-        assert_eq!(look(5, 100), Mono(100));
-        assert_eq!(look(5, 200), Mono(100));
-        assert_eq!(look(6, 300), Mono(300));
+        let mut read = |number, now| {
+            stamp_heartbeats(&mut kept, vec![(node, facts(number))], Mono(now))[&node].seen_at
+        };
+        assert_eq!(read(5, 100), Mono(100));
+        assert_eq!(read(5, 200), Mono(100));
+        assert_eq!(read(6, 300), Mono(300));
         // A number that goes back is news as well.
-        assert_eq!(look(4, 400), Mono(400));
+        assert_eq!(read(4, 400), Mono(400));
     }
 }

@@ -45,7 +45,7 @@ impl Setup {
         schema::upgrade_schema(&session).await?;
         self.ddl.correct_access(&session).await?;
         session.commit().await?;
-        self.take_in_own_tables(&session).await?;
+        self.add_own_tables(&session).await?;
         self.pool.migrated.store(true, Ordering::Relaxed);
         let sql = sql!("claim");
         let row = session.row(&sql, &[&node.0]).await?;
@@ -71,8 +71,8 @@ impl Setup {
     }
 
     /// What a new version of the agent brings to a node that is in a mesh already.
-    async fn take_in_own_tables(&self, session: &Session) -> Result<(), SqlError> {
-        let own = [&self.pool.place.role, &self.pool.mesh_role];
+    async fn add_own_tables(&self, session: &Session) -> Result<(), SqlError> {
+        let own = [&self.pool.address.role, &self.pool.mesh_role];
         session
             .rows(&sql!("roles_keep"), &[&own.as_slice()])
             .await?;
@@ -85,7 +85,7 @@ impl Setup {
     /// Roles and the database.
     async fn prepare_cluster(&self) -> Result<(), SqlError> {
         let inner = &self.pool;
-        let session = Session::open(&inner.place, "postgres", Purpose::Long).await?;
+        let session = Session::open(&inner.address, "postgres", Purpose::Long).await?;
         session
             .execute_generated(&sql!("role_ddl"), &[&inner.mesh_role])
             .await?;

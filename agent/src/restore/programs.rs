@@ -1,7 +1,7 @@
 //! Finds the programs of the major version of PostgreSQL that wrote a backup. No other version can start it.
 
 use crate::config::Settings;
-use crate::postgres::instance::owner::run;
+use crate::postgres::instance::owner::run_to_end;
 use anyhow::{Context, bail};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -13,7 +13,7 @@ const REQUEST_TIME_MAX: Duration = Duration::from_secs(30);
 pub fn own_major(settings: &Settings) -> anyhow::Result<u32> {
     let program = settings.postgres.bin_dir.join("pg_ctl");
     // "pg_ctl (PostgreSQL) 15.18 (Debian 15.18-0+deb12u1)"
-    let printed = run(Command::new(&program).arg("--version"), REQUEST_TIME_MAX)?;
+    let printed = run_to_end(Command::new(&program).arg("--version"), REQUEST_TIME_MAX)?;
     let mut numbers = printed.split(|c: char| !c.is_ascii_digit());
     let major = numbers.find_map(|number| number.parse().ok());
     major.with_context(|| format!("{} prints no version", program.display()))

@@ -230,7 +230,7 @@ async fn find_damage(
         .arg(format!("--username={}", address.role))
         .arg(format!("--database=\"{literal}\""));
     let asleep = ("session_replication_role", "replica");
-    pinned::environment(command.as_std_mut(), &[asleep]);
+    pinned::set_environment(command.as_std_mut(), &[asleep]);
     command.current_dir("/").stdin(Stdio::null());
     command.stdout(Stdio::piped()).stderr(Stdio::piped());
     let failed = || "pg_amcheck can't be run: apt install postgresql-contrib";

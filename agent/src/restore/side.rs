@@ -11,9 +11,9 @@ use crate::config::Settings;
 use crate::durable;
 use crate::failpoint;
 use crate::postgres::instance::library::Library;
-use crate::postgres::instance::owner::{Owner, run};
+use crate::postgres::instance::owner::{Owner, run_to_end};
 use crate::postgres::recovery_progress;
-use crate::postgres::{Postgres, RecoveryProgress, ServerPlace};
+use crate::postgres::{Postgres, RecoveryProgress, ServerAddress};
 use anyhow::{Context, bail};
 use jiff::Timestamp;
 use pgaa_core::restore::Target;
@@ -77,8 +77,8 @@ impl RestoredInstance {
 
     /// Where it can be reached.
     #[must_use]
-    pub fn address(&self) -> ServerPlace {
-        ServerPlace {
+    pub fn address(&self) -> ServerAddress {
+        ServerAddress {
             socket_dir: self.scratch.path("sock"),
             port: PORT,
             role: self.settings.postgres.superuser.clone(),
@@ -228,7 +228,7 @@ impl RestoredInstance {
     fn prepared_transactions(&self) -> anyhow::Result<u32> {
         let mut command = self.program("pg_controldata")?;
         command.env("LC_ALL", "C").arg(self.scratch.path("data"));
-        let printed = run(&mut command, CONTROL_MAX)?;
+        let printed = run_to_end(&mut command, CONTROL_MAX)?;
         let line = printed
             .lines()
             .find_map(|line| line.strip_prefix("max_prepared_xacts setting:"));
@@ -254,7 +254,7 @@ impl RestoredInstance {
         let mut command = self.program("pg_ctl")?;
         command.args(arguments).arg("--pgdata");
         command.arg(self.scratch.directory());
-        run(&mut command, CONTROL_MAX).map(drop)?;
+        run_to_end(&mut command, CONTROL_MAX).map(drop)?;
         Ok(())
     }
 

@@ -5,8 +5,8 @@
 mod place;
 
 use anyhow::{Context, Result, bail, ensure};
-use pgaa_agent::postgres::instance::provision::provision;
-use pgaa_agent::postgres::{Gate, admit, set_gate};
+use pgaa_agent::postgres::instance::provision::provision_server;
+use pgaa_agent::postgres::{Gate, admit_members, set_gate};
 use pgaa_harness::command::{
     as_server, clean, failure, output, run, server_directory, server_file,
 };
@@ -44,14 +44,14 @@ fn a_new_server_in_debian_s_layout_is_right_at_its_first_start() -> Result<()> {
 }
 
 fn first_start(place: &Place) -> Result<()> {
-    let first = provision(&place.settings)?;
+    let first = provision_server(&place.settings)?;
     ensure!(
-        first.created && first.gate == Gate::Shut && first.notes.is_empty(),
+        first.created && first.gate == Gate::Closed && first.notes.is_empty(),
         "{first:?}"
     );
-    let again = provision(&place.settings)?;
+    let again = provision_server(&place.settings)?;
     ensure!(
-        again.done.is_empty() && again.gate == Gate::Shut,
+        again.done.is_empty() && again.gate == Gate::Closed,
         "not idempotent: {again:?}"
     );
     place.start()?;
@@ -68,7 +68,7 @@ fn first_start(place: &Place) -> Result<()> {
     place.make_roles()?;
     place.sql("create extension pglogical")?;
     gate_holds(place)?;
-    let running = provision(&place.settings)?;
+    let running = provision_server(&place.settings)?;
     ensure!(
         running.done.is_empty() && running.gate == Gate::Open,
         "not idempotent: {running:?}"
@@ -93,7 +93,7 @@ fn gate_holds(place: &Place) -> Result<()> {
         "Peer authentication failed",
     )?;
     refused(place.mesh(""), "certificate authentication failed")?;
-    let changed = admit(&place.settings, &BTreeSet::from([place.member]))?;
+    let changed = admit_members(&place.settings, &BTreeSet::from([place.member]))?;
     ensure!(changed.ident && !changed.hba, "{changed:?}");
     place.reload()?;
     accepted(place.mesh(""))?;
@@ -122,7 +122,7 @@ fn gate_holds(place: &Place) -> Result<()> {
     )?;
     place.sql("select 1")?;
 
-    admit(&place.settings, &BTreeSet::new())?;
+    admit_members(&place.settings, &BTreeSet::new())?;
     place.reload()?;
     refused(place.mesh(""), "certificate authentication failed")
 }
@@ -164,7 +164,7 @@ fn what_an_operator_configured_is_kept() -> Result<()> {
     let before = fs::read(place.hba())?;
     // Identity and certificate are minted then.
     fs::remove_dir_all(place.settings.paths.state_dir.join("tls"))?;
-    let report = provision(&place.settings)?;
+    let report = provision_server(&place.settings)?;
     ensure!(!report.created && report.gate == Gate::Open, "{report:?}");
     let features: Vec<_> = report.notes.iter().map(|note| note.feature).collect();
     ensure!(features == ["backups"], "{:?}", report.notes);
@@ -200,7 +200,7 @@ fn what_an_operator_configured_is_kept() -> Result<()> {
         ensure!(now == value, "{name} is {now}, and not {value}");
     }
     accepted(place.application())?;
-    let again = provision(&place.settings)?;
+    let again = provision_server(&place.settings)?;
     ensure!(again.done.is_empty(), "not idempotent: {again:?}");
     overrides_are_named(&place)
 }
@@ -246,7 +246,7 @@ fn overrides_are_named(place: &Place) -> Result<()> {
 #[test]
 fn nothing_is_written_through_a_link_of_the_owner_s() -> Result<()> {
     let place = Place::bare()?;
-    provision(&place.settings)?;
+    provision_server(&place.settings)?;
     let target = place.directory.path().join("root-only");
     fs::write(&target, "untouched")?;
     fs::set_permissions(&target, fs::Permissions::from_mode(0o600))?;
@@ -258,7 +258,7 @@ fn nothing_is_written_through_a_link_of_the_owner_s() -> Result<()> {
         .join("conf.d/90-pgaa.conf");
     fs::remove_file(&ours)?;
     symlink(&target, &ours)?;
-    let error = provision(&place.settings)
+    let error = provision_server(&place.settings)
         .err()
         .context("it was provisioned")?;
     ensure!(
@@ -271,14 +271,14 @@ fn nothing_is_written_through_a_link_of_the_owner_s() -> Result<()> {
 #[test]
 fn a_damaged_block_is_left_to_the_operator() -> Result<()> {
     let place = Place::bare()?;
-    provision(&place.settings)?;
+    provision_server(&place.settings)?;
     let text = fs::read_to_string(place.hba())?;
     let half: String = text
         .lines()
         .filter(|line| !line.starts_with("# <<<"))
         .collect();
     server_file(&place.hba(), &half, 0o600)?;
-    let error = provision(&place.settings)
+    let error = provision_server(&place.settings)
         .err()
         .context("it was provisioned")?;
     let text = format!("{:#}", anyhow::Error::from(error));
@@ -301,13 +301,13 @@ fn an_unfinished_cluster_is_named() -> Result<()> {
         "",
         0o600,
     )?;
-    let error = provision(&place.settings)
+    let error = provision_server(&place.settings)
         .err()
         .context("it was provisioned")?;
     ensure!(error.to_string().contains("is incomplete"), "{error}");
     fs::remove_file(data.join("PG_VERSION"))?;
     server_file(&data.join("mine"), "", 0o600)?;
-    let error = provision(&place.settings)
+    let error = provision_server(&place.settings)
         .err()
         .context("it was provisioned")?;
     ensure!(error.to_string().contains("is not empty"), "{error}");

@@ -93,7 +93,7 @@ fn has_the_settings(node: &Node) -> Result<()> {
 fn inherits_only_what_users_rely_on(node: &Node) -> Result<()> {
     let sender = format!("dbname={DATABASE} replication=database");
     for (database, options) in [
-        (DATABASE, pinned::options(&[])),
+        (DATABASE, pinned::connection_options(&[])),
         (&sender, pinned::stream_options()),
     ] {
         let mut psql = as_server(format!("{SERVER_BIN}/psql"));

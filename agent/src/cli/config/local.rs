@@ -5,7 +5,7 @@ use crate::cli::exit::{CommandFailure, Exit};
 use crate::cli::session;
 use crate::cli::terminal::print;
 use crate::config::{self, Loaded, Merged};
-use crate::postgres::instance::next_start::objection;
+use crate::postgres::instance::next_start::parameter_objection;
 use crate::postgres::instance::owner_password::Verifier;
 use std::io::Write;
 
@@ -16,7 +16,7 @@ pub(super) fn check(global: &Global) -> Result<Exit, CommandFailure> {
         ..
     } = session::load(global)?;
     // Without a data directory, or without the right to read it, PostgreSQL can't be asked.
-    if let Ok(Some(why)) = objection(&settings, &settings.postgres.parameters) {
+    if let Ok(Some(why)) = parameter_objection(&settings, &settings.postgres.parameters) {
         return Err(CommandFailure::new(
             Exit::Configuration,
             format!("[parameters]: {why}"),

@@ -423,7 +423,7 @@ async fn begin_leave(node: &Arc<DaemonContext>, force: bool) -> anyhow::Result<A
     if node.cluster.lifecycle().stage == Stage::Ready {
         drained = Some(drain_node(&node.for_failover, "this node leaves the mesh").await);
     }
-    server_conf::set_gate(node, Gate::Shut).await?;
+    server_conf::set_gate(node, Gate::Closed).await?;
     let last = node.write_heartbeat(Flush::Now).await?;
     node.cluster.update_lifecycle(|lifecycle| {
         lifecycle.stage = Stage::Leaving;

@@ -192,7 +192,7 @@ async fn write_version(node: &AgentState, next: Loaded) -> anyhow::Result<()> {
     if has_server {
         // Before anybody can write the new parameters.
         let vetted = Arc::clone(&next);
-        run_blocking(node, move |_| held::vet(&vetted.settings)).await?;
+        run_blocking(node, move |_| held::vet_parameters(&vetted.settings)).await?;
     }
     node.config.set_loaded(Arc::clone(&next));
     if has_server && write_file(node).await? | refresh_access(&next.settings)?.any() {

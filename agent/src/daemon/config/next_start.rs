@@ -6,7 +6,7 @@ use crate::config::{Loaded, SettingOrigin, Settings};
 use crate::daemon::local::server_conf::{run_blocking, write_file};
 use crate::daemon::state::agent::AgentState;
 use crate::postgres::instance::conf::Files;
-use crate::postgres::instance::lockout::lockout;
+use crate::postgres::instance::lockout::first_lockout;
 use crate::postgres::instance::next_start::Dependents;
 use crate::postgres::instance::provision::{
     OUR_FILE, is_provisioned, module_required_file, needed_now,
@@ -130,7 +130,7 @@ pub(super) async fn find_obstacles(
         let is_outdated =
             next_start::is_outdated(&needed, &files, &postgres.config_dir.join(OUR_FILE));
         anyhow::Ok((
-            next_start::obstacles(settings, &needed, &files, dependents),
+            next_start::find_obstacles(settings, &needed, &files, dependents),
             is_outdated,
         ))
     };
@@ -139,7 +139,7 @@ pub(super) async fn find_obstacles(
         write_file(node).await?;
     }
     if asks_server && obstacles.is_empty() {
-        obstacles.extend(run_blocking(node, next_start::refusal).await?);
+        obstacles.extend(run_blocking(node, next_start::server_refusal).await?);
     }
     Ok(obstacles)
 }
@@ -157,8 +157,8 @@ pub(super) fn parameter_findings(loaded: &Loaded) -> anyhow::Result<Vec<Finding>
         Some(SettingOrigin::Mesh) | None => format!("pgaa-agent config unset {name}"),
         Some(origin) => format!("correct {origin}, then systemctl reload pgaa-agent"),
     };
-    let mut findings = Vec::from_iter(lockout(settings).map(|it| it.finding()));
-    for (name, why) in held::refused(settings)? {
+    let mut findings = Vec::from_iter(first_lockout(settings).map(|it| it.finding()));
+    for (name, why) in held::refused_parameters(settings)? {
         let command = format!(
             "{}; or install what this machine lacks, then systemctl reload pgaa-agent",
             correction(&name)
@@ -190,14 +190,14 @@ pub(super) fn parameter_findings(loaded: &Loaded) -> anyhow::Result<Vec<Finding>
             .get(name)
             .filter(|it| it.file != ours && it.value != parameter.value)
         {
-            let source = next_start::source(line);
+            let source = next_start::describe_source(line);
             let [here, wanted] = [&line.value, &parameter.value]
                 .map(|it| public_value(&format!("{PARAMETERS}.{name}"), format!("'{it}'")));
             let text =
                 format!("{source} sets {name} to {here} here, and overrides the mesh's {wanted}");
             let command = format!(
                 "{}, then SELECT pg_reload_conf(); or {}",
-                next_start::removal(name, line),
+                next_start::removal_command(name, line),
                 correction(name)
             );
             findings.push(finding(FindingCode::SettingDrift, text, command));

@@ -55,7 +55,7 @@ pub async fn on_request(node: &Arc<ConfigContext>, force: bool) -> anyhow::Resul
 async fn prepare_restart(node: &AgentState, force: bool) -> anyhow::Result<()> {
     let obstacles = async {
         run_blocking(node, held::forget_failed_start).await?;
-        run_blocking(node, held::vet).await?;
+        run_blocking(node, held::vet_parameters).await?;
         write_file(node).await?;
         node.config.raise_revision();
         let obstacles = find_obstacles(node, true).await?.into_iter();
@@ -226,13 +226,15 @@ async fn fall_back(node: &AgentState, edits_files: bool) -> anyhow::Result<Strin
         let error = error.clone();
         let more = run_blocking(node, move |settings| {
             let contexts = Server::new(&settings.postgres)?.contexts()?;
-            let fixed = held::working(settings)?.unwrap_or_default().fixed_at_start;
+            let fixed = held::last_working(settings)?
+                .unwrap_or_default()
+                .fixed_at_start;
             let concerns = |name: &str| {
                 takes_all
                     || fixed.contains(name)
                     || contexts.get(name).is_some_and(|it| it == "postmaster")
             };
-            held::revert(
+            held::revert_changes(
                 settings,
                 &Reversal {
                     concerns: &concerns,
@@ -273,7 +275,7 @@ async fn record_working(node: &AgentState) -> anyhow::Result<Option<String>> {
     else {
         return Ok(None);
     };
-    if held::working(&node.settings)?.is_none_or(|it| it.postmaster != identity) {
+    if held::last_working(&node.settings)?.is_none_or(|it| it.postmaster != identity) {
         let (values, fixed_at_start) = node.postgres.instance.working_parameters().await?;
         held::set_working(
             &node.settings,

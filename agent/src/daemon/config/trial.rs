@@ -6,7 +6,7 @@ use crate::config::{Loaded, Settings};
 use crate::daemon::local::server_conf::run_blocking;
 use crate::daemon::state::agent::AgentState;
 use crate::peer::Refusal;
-use crate::postgres::instance::lockout::lockout;
+use crate::postgres::instance::lockout::first_lockout;
 use crate::postgres::instance::{held, next_start};
 use anyhow::{Context, bail, ensure};
 use pgaa_core::mesh_config::MeshConfig;
@@ -55,7 +55,7 @@ fn check_machine(current: &Settings, loaded: &Loaded) -> anyhow::Result<()> {
             TcpListener::bind(address).with_context(|| format!("{address} can't be bound"))?;
         }
     }
-    if let (Some(new), None) = (lockout(next), lockout(current)) {
+    if let (Some(new), None) = (first_lockout(next), first_lockout(current)) {
         let finding = new.finding();
         bail!("{}; {}", finding.text, finding.command);
     }
@@ -75,11 +75,14 @@ fn check_machine(current: &Settings, loaded: &Loaded) -> anyhow::Result<()> {
 
 async fn try_start(node: &AgentState, next: Settings) -> Result<(), Refusal> {
     let objection = run_blocking(node, move |current| {
-        let (known, mut parameters) = (held::refused(current)?, next.postgres.parameters.clone());
+        let (known, mut parameters) = (
+            held::refused_parameters(current)?,
+            next.postgres.parameters.clone(),
+        );
         parameters.retain(|name, value| {
             !known.contains_key(name) || current.postgres.parameters.get(name) != Some(value)
         });
-        next_start::objection(&next, &parameters)
+        next_start::parameter_objection(&next, &parameters)
     });
     let objection = objection.await.map_err(inconclusive_refusal)?;
     objection.map_or(Ok(()), |why| Err(Refusal::new(REFUSED, &why)))

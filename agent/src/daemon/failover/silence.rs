@@ -29,7 +29,7 @@ pub async fn is_silent(node: &FailoverContext, member: NodeId) -> bool {
         return false;
     };
     !matches!(
-        timeout(PROBE_MAX, server.ask("SELECT true")).await,
+        timeout(PROBE_MAX, server.query_text("SELECT true")).await,
         Ok(Ok(_))
     )
 }

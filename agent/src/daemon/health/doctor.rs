@@ -67,7 +67,7 @@ pub async fn run_checkup(node: &HealthContext) -> anyhow::Result<ActOutcome> {
         database,
         server,
         memory_bytes: sizing::server_memory(&node.settings),
-        machine: sizing::resources(&node.settings.postgres.data_dir)?,
+        machine: sizing::machine_resources(&node.settings.postgres.data_dir)?,
         hot_tables,
         suggestions,
         has_one_writer: node.settings.writes.mode == WriteMode::Home,

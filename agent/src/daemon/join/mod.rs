@@ -469,7 +469,10 @@ impl JoinHost for Joiner<'_> {
             .await
             .map_err(join_failure)?
         {
-            sql.replication.kick(&missing).await.map_err(join_failure)?;
+            sql.replication
+                .reconnect(&missing)
+                .await
+                .map_err(join_failure)?;
         }
         Ok(())
     }

@@ -32,7 +32,7 @@ const POLL_PERIOD: Duration = Duration::from_millis(50);
 
 /// Shuts the gate, and returns when no session of an application is left.
 pub(super) async fn block_applications(node: &Arc<JoinContext>) -> anyhow::Result<()> {
-    set_gate(node, Gate::Shut).await?;
+    set_gate(node, Gate::Closed).await?;
     let began = node.clocks.mono();
     while node.postgres.instance.end_application_sessions().await? > 0 {
         if node.clocks.mono().since(began) > GONE_WITHIN {

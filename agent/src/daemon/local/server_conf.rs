@@ -35,7 +35,7 @@ pub async fn write_settings(node: &Arc<AgentState>) -> anyhow::Result<()> {
 pub async fn set_gate(node: &AgentState, gate: Gate) -> anyhow::Result<()> {
     postgres::set_gate(&node.config.loaded().settings, gate)?;
     node.postgres.instance.reload_conf().await?;
-    if gate == Gate::Shut {
+    if gate == Gate::Closed {
         node.postgres.instance.end_application_sessions().await?;
     }
     Ok(())

@@ -128,7 +128,7 @@ async fn perform_action(
         Action::WriteSettings => write_settings(&node.agent).await,
         Action::RestartPostgres { .. } => config::restart::of_new_node(&node.for_config).await,
         Action::AdmitMembers { members } => {
-            postgres::admit(&node.config.loaded().settings, members)?;
+            postgres::admit_members(&node.config.loaded().settings, members)?;
             discard_value(sql.instance.reload_conf().await)
         }
         Action::DropSubscription {
@@ -218,7 +218,7 @@ async fn perform_action(
         Action::Quarantine { reason } => enter_quarantine(node, reason),
         Action::SetRoutes { routes, .. } => discard_value(sql.replication.set_routes(routes).await),
         Action::KickSubscription { subscription, .. } => {
-            discard_value(sql.replication.kick(subscription).await)
+            discard_value(sql.replication.reconnect(subscription).await)
         }
         Action::ReconnectReceiver { subscription, .. } => {
             discard_value(sql.replication.reconnect_receiver(subscription).await)
@@ -250,7 +250,7 @@ async fn perform_action(
             durability::initialise_standbys(&node.for_failover).await?;
             set_gate(node, Gate::Open).await
         }
-        Action::CloseGate => set_gate(node, Gate::Shut).await,
+        Action::CloseGate => set_gate(node, Gate::Closed).await,
         Action::StartJoin => {
             join::request_join(&node.for_join);
             Ok(())

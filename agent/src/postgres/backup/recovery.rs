@@ -5,7 +5,7 @@
 
 use super::Archive;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::ServerPlace;
+use crate::postgres::client::session::ServerAddress;
 use crate::postgres::client::session::{Session, Sql, SqlError, column, sql};
 use pgaa_core::time::Wall;
 
@@ -20,7 +20,7 @@ pub enum RecoveryProgress {
 }
 
 /// How far a server has come, asked in the database that every cluster has.
-pub async fn recovery_progress(address: &ServerPlace) -> RecoveryProgress {
+pub async fn recovery_progress(address: &ServerAddress) -> RecoveryProgress {
     let call = async {
         let session = Session::open(address, "template1", Purpose::Observe).await?;
         let sql = sql!("recovery");
@@ -123,8 +123,11 @@ impl Archive {
         let session = self.pool.open(Purpose::Long).await?;
         let sql = sql!("strip");
         session.script(sql.name, sql.text).await?;
-        for database in session.written(&sql!("other_databases"), &[]).await? {
-            let other = Session::open(&self.pool.place, &database, Purpose::Change).await?;
+        for database in session
+            .generate_statements(&sql!("other_databases"), &[])
+            .await?
+        {
+            let other = Session::open(&self.pool.address, &database, Purpose::Change).await?;
             other
                 .execute_generated(&sql!("pglogical_detach_ddl"), &[])
                 .await?;

@@ -8,12 +8,16 @@ impl Archive {
     /// Statements that create the application's roles.
     pub async fn plain_roles(&self) -> Result<Vec<String>, SqlError> {
         let session = self.pool.open(Purpose::Long).await?;
-        session.written(&sql!("standalone_before"), &[]).await
+        session
+            .generate_statements(&sql!("standalone_before"), &[])
+            .await
     }
 
     /// Statements that give the sequences all their values again. Read them after the rows.
     pub async fn plain_sequences(&self) -> Result<Vec<String>, SqlError> {
         let session = self.pool.open(Purpose::CompareWhole).await?;
-        session.written(&sql!("standalone_after"), &[]).await
+        session
+            .generate_statements(&sql!("standalone_after"), &[])
+            .await
     }
 }

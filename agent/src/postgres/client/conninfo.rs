@@ -40,18 +40,18 @@ pub struct Remote<'a> {
 
 /// Keyword/value pairs as one connection string (libpq, "Keyword/Value Connection Strings"):
 /// each value in single quotes, with quotes and backslashes escaped by a backslash.
-fn join(pairs: &[(&'static str, &str)]) -> Result<String, BadConninfo> {
+fn join_pairs(pairs: &[(&'static str, &str)]) -> Result<String, BadConninfo> {
     let mut text = String::new();
     for &(keyword, value) in pairs {
         if value.contains('\0') {
             return Err(BadConninfo { keyword });
         }
-        push(&mut text, keyword, value);
+        push_pair(&mut text, keyword, value);
     }
     Ok(text)
 }
 
-fn push(text: &mut String, keyword: &str, value: &str) {
+fn push_pair(text: &mut String, keyword: &str, value: &str) {
     if !text.is_empty() {
         text.push(' ');
     }
@@ -66,7 +66,7 @@ fn push(text: &mut String, keyword: &str, value: &str) {
     text.push('\'');
 }
 
-fn path<'a>(keyword: &'static str, path: &'a Path) -> Result<&'a str, BadConninfo> {
+fn path_text<'a>(keyword: &'static str, path: &'a Path) -> Result<&'a str, BadConninfo> {
     path.to_str().ok_or(BadConninfo { keyword })
 }
 
@@ -82,16 +82,16 @@ impl Remote<'_> {
         let host = format!("{}.pgaa", self.node);
         let address = self.address.ip().to_string();
         let port = self.address.port().to_string();
-        join(&[
+        join_pairs(&[
             ("host", &host),
             ("hostaddr", &address),
             ("port", &port),
             ("dbname", self.database),
             ("user", self.role),
             ("sslmode", "verify-full"),
-            ("sslcert", path("sslcert", self.cert)?),
-            ("sslkey", path("sslkey", self.key)?),
-            ("sslrootcert", path("sslrootcert", self.ca)?),
+            ("sslcert", path_text("sslcert", self.cert)?),
+            ("sslkey", path_text("sslkey", self.key)?),
+            ("sslrootcert", path_text("sslrootcert", self.ca)?),
             ("gssencmode", "disable"),
             ("connect_timeout", "5"),
             ("keepalives_idle", "5"),
@@ -106,15 +106,15 @@ impl Remote<'_> {
 /// The connection string of the local server, over its Unix socket: what the local pglogical
 /// node announces. It is used by this server alone, and so it does not change when the machine
 /// gets another address.
-pub fn local(
+pub fn local_dsn(
     socket_dir: &Path,
     port: u16,
     database: &str,
     role: &str,
 ) -> Result<String, BadConninfo> {
     let port = port.to_string();
-    join(&[
-        ("host", path("host", socket_dir)?),
+    join_pairs(&[
+        ("host", path_text("host", socket_dir)?),
         ("port", &port),
         ("dbname", database),
         ("user", role),
@@ -127,12 +127,12 @@ pub fn local(
 /// takes the last.
 pub(in crate::postgres) fn with_settings(conninfo: &str, own: &[(&str, &str)]) -> String {
     let mut text = conninfo.to_owned();
-    push(&mut text, "options", &pinned::options(own));
+    push_pair(&mut text, "options", &pinned::connection_options(own));
     text
 }
 
 /// The words of a connection string that was written here.
-pub(in crate::postgres) fn words(text: &str) -> BTreeMap<String, String> {
+pub(in crate::postgres) fn parse_keywords(text: &str) -> BTreeMap<String, String> {
     let mut found = BTreeMap::new();
     let mut rest = text.chars().peekable();
     while rest.peek().is_some() {
@@ -171,8 +171,8 @@ mod tests {
             "a\nb",
             "\\'",
         ] {
-            let text = local(Path::new("/run/x y"), 5432, odd, odd).unwrap();
-            let found = words(&text);
+            let text = local_dsn(Path::new("/run/x y"), 5432, odd, odd).unwrap();
+            let found = parse_keywords(&text);
             assert_eq!(found["dbname"], odd);
             assert_eq!(found["user"], odd);
             assert_eq!(found["host"], "/run/x y");
@@ -183,17 +183,20 @@ mod tests {
 
     #[test]
     fn the_last_settings_count() {
-        let text = local(Path::new("/run"), 5432, "shop", "postgres").unwrap();
+        let text = local_dsn(Path::new("/run"), 5432, "shop", "postgres").unwrap();
         let text = with_settings(&text, &[("application_name", "a b")]);
         let config: tokio_postgres::Config = text.parse().unwrap();
-        for options in [&words(&text)["options"], config.get_options().unwrap()] {
+        for options in [
+            &parse_keywords(&text)["options"],
+            config.get_options().unwrap(),
+        ] {
             assert!(options.ends_with("-c application_name=a\\ b"));
         }
     }
 
     #[test]
     fn a_zero_byte_is_refused() {
-        let error = local(Path::new("/run"), 5432, "a\0b", "x").unwrap_err();
+        let error = local_dsn(Path::new("/run"), 5432, "a\0b", "x").unwrap_err();
         assert_eq!(error.keyword, "dbname");
     }
 
@@ -208,7 +211,7 @@ mod tests {
             key: Path::new("/k"),
             ca: Path::new("/a"),
         };
-        let found = words(&remote.conninfo().unwrap());
+        let found = parse_keywords(&remote.conninfo().unwrap());
         assert_eq!(found["host"], "00000000-0000-0000-0000-000000000007.pgaa");
         assert_eq!(found["hostaddr"], "::1");
         assert_eq!(found["port"], "6150");

@@ -3,7 +3,7 @@
 //!
 //! An ordinary role that owns a database sets its defaults by ALTER DATABASE ... SET: a search path
 //! with operators of its own, for example, which the agent would run as a superuser. Options of the
-//! connection beat those settings. Every connection takes them from [`options`]: the sessions, the
+//! connection beat those settings. Every connection takes them from [`connection_options`]: the sessions, the
 //! connections to a joiner's source, PostgreSQL's own programs, and pglogical's connection strings.
 //! (`lint` fails where one doesn't.)
 
@@ -81,7 +81,7 @@ pub const VIEWS_TOO: (&str, &str) = ("restrict_nonsystem_relation_kind", "");
 /// a setting. In the form of the protocol's first message, of libpq's connection strings and of
 /// PGOPTIONS: a space within a value has a backslash.
 #[must_use]
-pub fn options(own: &[(&str, &str)]) -> String {
+pub fn connection_options(own: &[(&str, &str)]) -> String {
     as_options(PINNED.iter().chain(own))
 }
 
@@ -114,7 +114,7 @@ fn as_options<'a>(settings: impl Iterator<Item = &'a (&'a str, &'a str)>) -> Str
 
 /// Prepares one of PostgreSQL's own programs, which connects: no variable of the agent's environment
 /// says what it does.
-pub fn environment(program: &mut Command, own: &[(&str, &str)]) {
+pub fn set_environment(program: &mut Command, own: &[(&str, &str)]) {
     for (name, _) in std::env::vars_os() {
         if name.to_string_lossy().starts_with("PG") {
             program.env_remove(name);
@@ -125,7 +125,7 @@ pub fn environment(program: &mut Command, own: &[(&str, &str)]) {
         .chain(own)
         .copied()
         .collect();
-    program.env("PGOPTIONS", options(&own));
+    program.env("PGOPTIONS", connection_options(&own));
 }
 
 #[cfg(test)]
@@ -134,7 +134,7 @@ mod tests {
 
     #[test]
     fn what_a_session_needs_comes_last_and_counts() {
-        let text = options(&[("lock_timeout", "30s"), ("application_name", "a b\\c")]);
+        let text = connection_options(&[("lock_timeout", "30s"), ("application_name", "a b\\c")]);
         let own = text.find("lock_timeout=30s").unwrap();
         assert!(text.find("lock_timeout=0").unwrap() < own);
         assert!(text.ends_with("-c application_name=a\\ b\\\\c"));

@@ -1,7 +1,7 @@
 //! The sessions in the mesh's database, which the handles of all subjects share.
 
 use super::purpose::Purpose;
-use super::session::{Params, ServerPlace, Session, Sql, SqlError, column, sql};
+use super::session::{Params, ServerAddress, Session, Sql, SqlError, column, sql};
 use crate::config::Settings;
 use parking_lot::Mutex;
 use pgaa_core::policy::ConflictResolution;
@@ -18,7 +18,7 @@ const SPARE_MAX: usize = 4;
 
 /// Connects when it is first used.
 pub(in crate::postgres) struct Pool {
-    pub(in crate::postgres) place: ServerPlace,
+    pub(in crate::postgres) address: ServerAddress,
     pub(in crate::postgres) database: String,
     pub(in crate::postgres) mesh_role: String,
     pub(in crate::postgres) owner: String,
@@ -46,7 +46,7 @@ impl Pool {
     pub(in crate::postgres) fn new(settings: &Settings, known_format: u32) -> Pool {
         let postgres = &settings.postgres;
         Pool {
-            place: ServerPlace {
+            address: ServerAddress {
                 socket_dir: postgres.socket_dir.clone(),
                 port: postgres.port,
                 role: postgres.superuser.clone(),
@@ -90,11 +90,11 @@ impl Pool {
             let mut idle = self.idle.lock();
             idle.sessions.retain(|(_, session)| !session.is_closed());
             // The session that was used last has the current table's queries cached.
-            let place = idle
+            let index = idle
                 .sessions
                 .iter()
                 .rposition(|(_, it)| it.purpose() == purpose);
-            place.map(|place| idle.sessions.remove(place).1)
+            index.map(|index| idle.sessions.remove(index).1)
         };
         match found {
             Some(session) => Ok(session),
@@ -104,7 +104,7 @@ impl Pool {
 
     /// A session of one's own.
     pub(in crate::postgres) async fn open(&self, purpose: Purpose) -> Result<Session, SqlError> {
-        let session = Session::open(&self.place, &self.database, purpose).await?;
+        let session = Session::open(&self.address, &self.database, purpose).await?;
         if !self.migrated.load(Ordering::Relaxed) {
             supported_format(&session, self.known_format).await?;
         }
@@ -169,8 +169,8 @@ impl Pooled<'_> {
     delegate! {
         rows(sql: &Sql, params: Params<'_>) -> Vec<Row>;
         row(sql: &Sql, params: Params<'_>) -> Row;
-        maybe(sql: &Sql, params: Params<'_>) -> Option<Row>;
-        written(sql: &Sql, params: Params<'_>) -> Vec<String>;
+        optional_row(sql: &Sql, params: Params<'_>) -> Option<Row>;
+        generate_statements(sql: &Sql, params: Params<'_>) -> Vec<String>;
         script(what: &'static str, text: &str) -> ();
     }
 }

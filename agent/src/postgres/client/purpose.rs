@@ -46,7 +46,7 @@ pub(in crate::postgres) enum Purpose {
 }
 
 /// How long one statement of a copy may take: building an index over a large table is one.
-const COPY_PATIENCE: Duration = Duration::from_secs(24 * 3600);
+const COPY_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
 struct Limits {
     statement_ms: u64,
@@ -133,9 +133,9 @@ impl Purpose {
 
     /// How long an answer is awaited: a little longer than the server's own time-out, so that
     /// only a server that hangs altogether is given up from here.
-    pub(in crate::postgres) fn patience(self) -> Duration {
+    pub(in crate::postgres) fn client_timeout(self) -> Duration {
         match self {
-            Purpose::Copy | Purpose::Trial | Purpose::CompareWhole => COPY_PATIENCE,
+            Purpose::Copy | Purpose::Trial | Purpose::CompareWhole => COPY_TIMEOUT,
             Purpose::Observe
             | Purpose::Change
             | Purpose::Long
@@ -205,6 +205,6 @@ impl Purpose {
             | Purpose::CompareWhole
             | Purpose::WriteBack => None,
         });
-        pinned::options(&own)
+        pinned::connection_options(&own)
     }
 }

@@ -61,18 +61,18 @@ pub(in crate::postgres) type Params<'a> = &'a [&'a (dyn ToSql + Sync)];
 #[derive(Debug, Error)]
 pub enum SqlError {
     /// No connection could be made.
-    #[error("PostgreSQL does not answer at {place}; is it running there?")]
+    #[error("PostgreSQL does not answer at {address}; is it running there?")]
     Unreachable {
         /// Socket and database.
-        place: String,
+        address: String,
         /// What the driver says.
         source: tokio_postgres::Error,
     },
     /// The server accepts connections, but not ours.
-    #[error("PostgreSQL refuses the connection to {place}: {message}")]
+    #[error("PostgreSQL refuses the connection to {address}: {message}")]
     Rejected {
         /// Socket and database.
-        place: String,
+        address: String,
         /// SQLSTATE.
         sqlstate: String,
         /// The server's words.
@@ -87,7 +87,7 @@ pub enum SqlError {
         after: Duration,
     },
     /// The server refused a statement.
-    #[error("PostgreSQL refused {what}: {message} ({sqlstate}){}", extra(.detail, .hint))]
+    #[error("PostgreSQL refused {what}: {message} ({sqlstate}){}", detail_and_hint(.detail, .hint))]
     Refused {
         /// The statement.
         what: &'static str,
@@ -130,7 +130,7 @@ pub enum SqlError {
 }
 
 /// An error with everything that caused it, in one line for people.
-pub(in crate::postgres) fn chain(error: &SqlError) -> String {
+pub(in crate::postgres) fn error_chain(error: &SqlError) -> String {
     let mut text = error.to_string();
     let mut source = std::error::Error::source(error);
     while let Some(cause) = source {
@@ -140,7 +140,7 @@ pub(in crate::postgres) fn chain(error: &SqlError) -> String {
     text
 }
 
-fn extra(detail: &Option<String>, hint: &Option<String>) -> String {
+fn detail_and_hint(detail: &Option<String>, hint: &Option<String>) -> String {
     let mut text = String::new();
     for (word, part) in [("detail", detail), ("hint", hint)] {
         if let Some(part) = part {
@@ -153,13 +153,13 @@ fn extra(detail: &Option<String>, hint: &Option<String>) -> String {
 impl SqlError {
     /// May the same step succeed later with nobody doing anything?
     #[must_use]
-    pub fn retry(&self) -> bool {
+    pub fn is_transient(&self) -> bool {
         match self {
             SqlError::Unreachable { .. } | SqlError::TimedOut { .. } | SqlError::Lost { .. } => {
                 true
             }
-            SqlError::Rejected { sqlstate, .. } => passing(sqlstate),
-            SqlError::Refused { sqlstate, .. } => passing(sqlstate),
+            SqlError::Rejected { sqlstate, .. } => is_transient_class(sqlstate),
+            SqlError::Refused { sqlstate, .. } => is_transient_class(sqlstate),
             SqlError::Unexpected { .. } | SqlError::AgentTooOld { .. } => false,
         }
     }
@@ -167,7 +167,7 @@ impl SqlError {
     /// Has the server refused a statement for good?
     #[must_use]
     pub fn is_refused(&self) -> bool {
-        matches!(self, SqlError::Refused { .. }) && !self.retry()
+        matches!(self, SqlError::Refused { .. }) && !self.is_transient()
     }
 
     /// Is it that the database doesn't exist?
@@ -209,7 +209,7 @@ impl SqlError {
 /// Classes of SQLSTATE that pass by themselves: connections (08), transactions that met one
 /// another (40), resources (53), objects in use (55), shutdowns and cancellations (57), and
 /// pglogical's own connections to other nodes, which it reports as XX000.
-fn passing(sqlstate: &str) -> bool {
+fn is_transient_class(sqlstate: &str) -> bool {
     ["08", "40", "53", "55", "57", "XX"]
         .iter()
         .any(|class| sqlstate.starts_with(class))
@@ -217,7 +217,7 @@ fn passing(sqlstate: &str) -> bool {
 
 /// Where the local server is.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ServerPlace {
+pub struct ServerAddress {
     /// Directory of its Unix socket.
     pub socket_dir: PathBuf,
     /// Its port, which is part of the socket's name.
@@ -230,7 +230,7 @@ pub struct ServerPlace {
 pub(in crate::postgres) struct Session {
     client: Client,
     purpose: Purpose,
-    /// Within [`Session::patiently`].
+    /// Within [`Session::with_long_timeout`].
     is_patient: AtomicBool,
     statements: Mutex<HashMap<&'static str, Statement>>,
     /// For whoever uses the session next.
@@ -242,7 +242,7 @@ pub(in crate::postgres) struct Session {
 
 /// Runs a connection until it ends. After its session is dropped, it gets a moment to terminate in order, so that the server
 /// logs nothing. A server that hangs would keep it waiting for ever.
-async fn drive(
+async fn drive_connection(
     connection: impl Future<Output = Result<(), tokio_postgres::Error>>,
     dropped: oneshot::Receiver<()>,
 ) {
@@ -263,46 +263,48 @@ async fn drive(
 impl Session {
     /// Connects.
     pub(in crate::postgres) async fn open(
-        place: &ServerPlace,
+        address: &ServerAddress,
         database: &str,
         purpose: Purpose,
     ) -> Result<Session, SqlError> {
-        Session::open_with(place, database, purpose, purpose.options()).await
+        Session::open_with(address, database, purpose, purpose.options()).await
     }
 
-    /// The same with other [`super::pinned::options`] than those of its purpose.
+    /// The same with other [`super::pinned::connection_options`] than those of its purpose.
     pub(in crate::postgres) async fn open_with(
-        place: &ServerPlace,
+        address: &ServerAddress,
         database: &str,
         purpose: Purpose,
         options: String,
     ) -> Result<Session, SqlError> {
         let mut config = Config::new();
         config
-            .host_path(&place.socket_dir)
-            .port(place.port)
-            .user(&place.role)
+            .host_path(&address.socket_dir)
+            .port(address.port)
+            .user(&address.role)
             .dbname(database)
             .application_name(purpose.application_name())
             .options(options);
-        let socket = place.socket_dir.join(format!(".s.PGSQL.{}", place.port));
+        let socket = address
+            .socket_dir
+            .join(format!(".s.PGSQL.{}", address.port));
         let place = || format!("{}, database {database}", socket.display());
-        let patience = Duration::from_secs(5);
-        let opened = tokio::time::timeout(patience, config.connect(NoTls)).await;
+        let time_limit = Duration::from_secs(5);
+        let opened = tokio::time::timeout(time_limit, config.connect(NoTls)).await;
         let Ok(opened) = opened else {
             return Err(SqlError::TimedOut {
                 what: "connecting",
-                after: patience,
+                after: time_limit,
             });
         };
         let (client, connection) = opened.map_err(|source| match source.as_db_error() {
             Some(error) => SqlError::Rejected {
-                place: place(),
+                address: place(),
                 sqlstate: error.code().code().to_owned(),
-                message: rejection(error),
+                message: rejection_message(error),
             },
             None => SqlError::Unreachable {
-                place: place(),
+                address: place(),
                 source,
             },
         })?;
@@ -310,7 +312,7 @@ impl Session {
         let (living, alive) = watch::channel(());
         let (in_use, dropped) = oneshot::channel();
         tokio::spawn(async move {
-            drive(connection, dropped).await;
+            drive_connection(connection, dropped).await;
             drop(living);
         });
         let statements = Mutex::default();
@@ -342,7 +344,7 @@ impl Session {
     }
 
     /// Gives the statements of `work` as much time as those of [`Purpose::Change`]. After an error the session must be dropped.
-    pub(in crate::postgres) async fn patiently<T>(
+    pub(in crate::postgres) async fn with_long_timeout<T>(
         &self,
         work: impl Future<Output = Result<T, SqlError>>,
     ) -> Result<T, SqlError> {
@@ -357,7 +359,7 @@ impl Session {
         Ok(result)
     }
 
-    async fn within<T>(
+    async fn with_timeout<T>(
         &self,
         what: &'static str,
         work: impl Future<Output = Result<T, tokio_postgres::Error>>,
@@ -366,7 +368,7 @@ impl Session {
             true => Purpose::Change,
             false => self.purpose,
         };
-        let after = purpose.patience();
+        let after = purpose.client_timeout();
         match tokio::time::timeout(after, work).await {
             Ok(done) => done.map_err(|source| SqlError::from_driver(what, after, source)),
             Err(_) => Err(SqlError::TimedOut { what, after }),
@@ -397,7 +399,7 @@ impl Session {
             let statement = self.prepared(sql).await?;
             self.client.query(&statement, params).await
         };
-        self.within(sql.name, work).await
+        self.with_timeout(sql.name, work).await
     }
 
     /// Runs a statement that returns exactly one row.
@@ -406,7 +408,7 @@ impl Session {
         sql: &Sql,
         params: Params<'_>,
     ) -> Result<Row, SqlError> {
-        let found = self.maybe(sql, params).await?;
+        let found = self.optional_row(sql, params).await?;
         found.ok_or_else(|| SqlError::Unexpected {
             what: sql.name,
             found: "no row came back where one was expected".to_owned(),
@@ -414,7 +416,7 @@ impl Session {
     }
 
     /// Runs a statement that returns a row or none.
-    pub(in crate::postgres) async fn maybe(
+    pub(in crate::postgres) async fn optional_row(
         &self,
         sql: &Sql,
         params: Params<'_>,
@@ -428,16 +430,17 @@ impl Session {
         what: &'static str,
         text: &str,
     ) -> Result<(), SqlError> {
-        self.within(what, self.client.batch_execute(text)).await
+        self.with_timeout(what, self.client.batch_execute(text))
+            .await
     }
 
-    /// Runs a query that the server itself has written (see [`Session::written`]).
+    /// Runs a query that the server itself has written (see [`Session::generate_statements`]).
     pub(in crate::postgres) async fn rows_of(
         &self,
         what: &'static str,
         text: &str,
     ) -> Result<Vec<Row>, SqlError> {
-        self.within(what, self.client.query(text, &[])).await
+        self.with_timeout(what, self.client.query(text, &[])).await
     }
 
     /// Runs a query that the server itself has written, with values.
@@ -447,7 +450,8 @@ impl Session {
         text: &str,
         params: Params<'_>,
     ) -> Result<Vec<Row>, SqlError> {
-        self.within(what, self.client.query(text, params)).await
+        self.with_timeout(what, self.client.query(text, params))
+            .await
     }
 
     /// Prepares a query that the server itself has written.
@@ -456,7 +460,7 @@ impl Session {
         what: &'static str,
         text: &str,
     ) -> Result<Statement, SqlError> {
-        self.within(what, self.client.prepare(text)).await
+        self.with_timeout(what, self.client.prepare(text)).await
     }
 
     /// Runs what was prepared. Several may be awaited at once: they are pipelined.
@@ -466,13 +470,13 @@ impl Session {
         statement: &Statement,
         params: Params<'_>,
     ) -> Result<Vec<Row>, SqlError> {
-        self.within(what, self.client.query(statement, params))
+        self.with_timeout(what, self.client.query(statement, params))
             .await
     }
 
     /// Asks the server to write statements, quoting names with its own `format('%I')`: where SQL
     /// can't bind a name. One text column; no row or NULL means that nothing is to be done.
-    pub(in crate::postgres) async fn written(
+    pub(in crate::postgres) async fn generate_statements(
         &self,
         sql: &Sql,
         params: Params<'_>,
@@ -494,7 +498,7 @@ impl Session {
         sql: &Sql,
         params: Params<'_>,
     ) -> Result<Vec<String>, SqlError> {
-        let texts = self.written(sql, params).await?;
+        let texts = self.generate_statements(sql, params).await?;
         for text in &texts {
             self.script(sql.name, text).await?;
         }
@@ -507,7 +511,7 @@ impl Session {
         what: &'static str,
         text: &str,
     ) -> Result<CopyInSink<Bytes>, SqlError> {
-        self.within(what, self.client.copy_in(text)).await
+        self.with_timeout(what, self.client.copy_in(text)).await
     }
 
     /// Opens a transaction. It ends by [`Session::commit`], or with the session.
@@ -523,7 +527,7 @@ impl Session {
 }
 
 /// The server's words, and what helps where it doesn't know a setting that `pinned` names.
-fn rejection(error: &tokio_postgres::error::DbError) -> String {
+fn rejection_message(error: &tokio_postgres::error::DbError) -> String {
     let message = error.message().to_owned();
     match *error.code() == SqlState::UNDEFINED_OBJECT && message.contains("configuration parameter")
     {
@@ -560,15 +564,15 @@ mod tests {
 
     #[test]
     fn errors_know_whether_to_retry_and_carry_the_hint() {
-        assert!(refused("40001").retry());
-        assert!(!refused("42501").retry());
+        assert!(refused("40001").is_transient());
+        assert!(!refused("42501").is_transient());
         assert!(refused("42501").to_string().ends_with("; hint: do y"));
         assert!(
             !SqlError::Unexpected {
                 what: "x",
                 found: String::new()
             }
-            .retry()
+            .is_transient()
         );
     }
 }

@@ -77,8 +77,8 @@ impl Conflicts {
         let sql = sql!("conflict_counts");
         let row = self.pool.pooled(Purpose::Observe).row(&sql, &[]).await?;
         Ok((
-            counts(sql.name, &row, [0, 1, 2, 6])?,
-            counts(sql.name, &row, [3, 4, 5, 7])?,
+            read_counts(sql.name, &row, [0, 1, 2, 6])?,
+            read_counts(sql.name, &row, [3, 4, 5, 7])?,
         ))
     }
 
@@ -158,22 +158,22 @@ impl Conflicts {
             Ok((column(sql!("conflicts_hot").name, row, 0)?, hot))
         };
         Ok(ConflictSummary {
-            counts: counts(sum.name, &sums, [0, 1, 2, 3])?,
+            counts: read_counts(sum.name, &sums, [0, 1, 2, 3])?,
             hot: hots.iter().map(warm).collect::<Result<_, SqlError>>()?,
             single: singles
                 .iter()
-                .map(|row| shown(single.name, row))
+                .map(|row| read_conflict(single.name, row))
                 .collect::<Result<_, SqlError>>()?,
         })
     }
 }
 
-fn counts(
+fn read_counts(
     what: &'static str,
     row: &Row,
     [lines, conflicts, unsure, untrusted]: [usize; 4],
 ) -> Result<ConflictCounts, SqlError> {
-    let number = |place| Ok::<_, SqlError>(column::<i64>(what, row, place)?.unsigned_abs());
+    let number = |index| Ok::<_, SqlError>(column::<i64>(what, row, index)?.unsigned_abs());
     let (lines, conflicts, unsure) = (number(lines)?, number(conflicts)?, number(unsure)?);
     Ok(ConflictCounts {
         lines,
@@ -184,14 +184,14 @@ fn counts(
     })
 }
 
-fn shown(what: &'static str, row: &Row) -> Result<ShownConflict, SqlError> {
-    let tuple = |place| {
-        let text: Option<String> = column(what, row, place)?;
+fn read_conflict(what: &'static str, row: &Row) -> Result<ShownConflict, SqlError> {
+    let tuple = |index| {
+        let text: Option<String> = column(what, row, index)?;
         Ok::<_, SqlError>(text.and_then(|text| serde_json::from_str(&text).ok()))
     };
-    let wall = |place| Ok::<_, SqlError>(column::<Option<i64>>(what, row, place)?.map(Wall));
+    let wall = |index| Ok::<_, SqlError>(column::<Option<i64>>(what, row, index)?.map(Wall));
     let text =
-        |place| Ok::<_, SqlError>(column::<Option<String>>(what, row, place)?.unwrap_or_default());
+        |index| Ok::<_, SqlError>(column::<Option<String>>(what, row, index)?.unwrap_or_default());
     let lsn: Option<PgLsn> = column(what, row, 8)?;
     Ok(ShownConflict {
         conflict_id: column(what, row, 0)?,

@@ -52,7 +52,7 @@ pub struct OriginOwner {
 
 /// What was taken from the inbox.
 #[derive(Debug)]
-pub struct Taken {
+pub struct InboxBatch {
     /// May more be left?
     pub is_full: bool,
     /// The number of conflicts.
@@ -106,16 +106,16 @@ impl Conflicts {
     }
 
     /// Counts and queues the oldest entries, in the transaction that removes them.
-    pub async fn take_inbox(&self, context: &InboxContext) -> Result<Taken, SqlError> {
+    pub async fn take_inbox(&self, context: &InboxContext) -> Result<InboxBatch, SqlError> {
         let session = self.pool.take(Purpose::Record).await?;
         session.begin().await?;
         let (sql, context) = (sql!("conflict_inbox_take"), queue::as_json(context)?);
         let row = session.row(&sql, &[&context, &BATCH]).await?;
-        let count = |place| column::<i64>(sql.name, &row, place);
+        let count = |index| column::<i64>(sql.name, &row, index);
         let had_gap = column(sql.name, &row, 3)?;
-        let suspects: Option<&str> = column(sql.name, &row, 4)?;
-        if let Some(suspects) = suspects {
-            queue::name_json(&session, suspects).await?;
+        let candidates: Option<&str> = column(sql.name, &row, 4)?;
+        if let Some(candidates) = candidates {
+            queue::name_json(&session, candidates).await?;
         }
         let skipped: Vec<&str> = column(sql.name, &row, 5)?;
         for (rows, origin) in skipped.iter().zip(column::<Vec<i64>>(sql.name, &row, 6)?) {
@@ -128,10 +128,10 @@ impl Conflicts {
         }
         session.commit().await?;
         self.pool.give_back(session);
-        Ok(Taken {
+        Ok(InboxBatch {
             is_full: count(0)? == BATCH,
             conflicts: count(1)?.unsigned_abs(),
-            has_queued: had_gap || suspects.is_some(),
+            has_queued: had_gap || candidates.is_some(),
             has_undecided: count(2)? > 0,
             had_gap,
             refused: column(sql.name, &row, 7)?,

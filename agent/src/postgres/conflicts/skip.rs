@@ -20,7 +20,7 @@ impl Conflicts {
             .pooled(Purpose::Change)
             .rows(&sql!("skip_commit"), &[&commit.0.cast_signed()])
             .await?;
-        self.replication.rest(subscription).await?;
+        self.replication.disable_and_wait(subscription).await?;
         self.replication.enable(&[subscription]).await?;
         self.replication
             .start_workers(&[subscription], START_MAX)

@@ -4,7 +4,7 @@
 
 use super::Copier;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{SqlError, chain, column, sql};
+use crate::postgres::client::session::{SqlError, column, error_chain, sql};
 use crate::postgres::rows::deletes::DELETES_SLOT;
 use pgaa_core::ids::{DataEpoch, Lsn, NodeId};
 use pgaa_core::join::ServerFacts;
@@ -87,7 +87,7 @@ impl Copier {
         }
         let session = self.pool.take(Purpose::Change).await?;
         let find = sql!(shared "slot_find");
-        let position = match session.maybe(&find, &[&name]).await? {
+        let position = match session.optional_row(&find, &[&name]).await? {
             Some(row) if column::<String>(find.name, &row, 4)? != "lost" => {
                 Some(to_lsn(column(find.name, &row, 2)?))
             }
@@ -162,8 +162,8 @@ impl Copier {
                 .script("creating it", &column::<String>(sql.name, &row, 1)?)
                 .await
             {
-                Err(error) if !error.retry() => {
-                    drop(failed.insert(column(sql.name, &row, 0)?, chain(&error)))
+                Err(error) if !error.is_transient() => {
+                    drop(failed.insert(column(sql.name, &row, 0)?, error_chain(&error)))
                 }
                 outcome => outcome?,
             }
@@ -190,7 +190,9 @@ impl Copier {
         match sqlstate.as_str() {
             // The lock table is full. The copy needs fewer locks, because it commits each statement.
             "53200" => Ok(None),
-            state if state.starts_with("XX") || !error.retry() => Ok(Some(chain(&error))),
+            state if state.starts_with("XX") || !error.is_transient() => {
+                Ok(Some(error_chain(&error)))
+            }
             _ => Err(error),
         }
     }
@@ -306,7 +308,11 @@ impl Copier {
         let _nobody_reads = self.rows.delete_counters.lock().await;
         let session = self.pool.take(Purpose::Long).await?;
         session.begin().await?;
-        if let Some(slot) = session.written(&sql!("slots_left"), &[]).await?.first() {
+        if let Some(slot) = session
+            .generate_statements(&sql!("slots_left"), &[])
+            .await?
+            .first()
+        {
             return Err(SqlError::Unexpected {
                 what: "replacing this node's data",
                 found: format!(

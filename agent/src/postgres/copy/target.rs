@@ -38,7 +38,7 @@ impl CopySession {
         self.show_checks(table, false).await?;
         let generated = self
             .session
-            .written(&sql!("generated_hide"), &[&table.name])
+            .generate_statements(&sql!("generated_hide"), &[&table.name])
             .await?;
         *self.generated.lock() = generated;
         let sink = Box::pin(self.session.copy_in("copying in", &table.copy_in).await?);
@@ -127,7 +127,7 @@ impl Copier {
     pub async fn retire_origin(&self, origin: &str) -> Result<(), SqlError> {
         let (session, free) = (self.pool.take(Purpose::Long).await?, sql!("origin_free"));
         session.begin().await?;
-        if let Some(row) = session.maybe(&free, &[&origin]).await? {
+        if let Some(row) = session.optional_row(&free, &[&origin]).await? {
             hold_number(&session, column(free.name, &row, 0)?).await?;
         }
         session.commit().await?;

@@ -5,7 +5,7 @@
 
 use super::Copier;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{SqlError, chain, column, sql};
+use crate::postgres::client::session::{SqlError, column, error_chain, sql};
 use pgaa_core::time::Mono;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -34,7 +34,7 @@ impl Copier {
                     let why = "refreshing the views before it took too long".to_owned();
                     failed.insert(view, why);
                 } else if let Err(error) = self.refresh(&ddl).await {
-                    failed.insert(view, chain(&error));
+                    failed.insert(view, error_chain(&error));
                 }
             }
             if failed.is_empty() || failed.len() == count {

@@ -15,7 +15,7 @@ impl Ddl {
         session: &Session,
     ) -> Result<Vec<String>, SqlError> {
         session
-            .written(&sql!("access_ddl"), &[&self.pool.trust_table_owners])
+            .generate_statements(&sql!("access_ddl"), &[&self.pool.trust_table_owners])
             .await
     }
 
@@ -48,7 +48,7 @@ impl Ddl {
         let loaded = self
             .pool
             .pooled(Purpose::Observe)
-            .maybe(
+            .optional_row(
                 &sql!(shared "module_loaded"),
                 &[&crate::postgres::module::VERSION],
             )
@@ -68,6 +68,8 @@ impl Ddl {
             return Ok(Vec::new());
         }
         let excluded = &self.pool.excluded_schemas;
-        session.written(&sql!("untrusted_code"), &[excluded]).await
+        session
+            .generate_statements(&sql!("untrusted_code"), &[excluded])
+            .await
     }
 }

@@ -3,7 +3,7 @@
 use super::Ddl;
 use super::yielding::YieldTo;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{SqlError, chain, column, sql};
+use crate::postgres::client::session::{SqlError, column, error_chain, sql};
 use uuid::Uuid;
 
 impl Ddl {
@@ -30,7 +30,7 @@ impl Ddl {
                     Ok(()) => {}
                     Err(SqlError::TimedOut { .. }) => continue,
                     Err(error) if error.is_refused() => {
-                        log::warn!("{statement}: {}", chain(&error))
+                        log::warn!("{statement}: {}", error_chain(&error))
                     }
                     Err(error) => return Err(error),
                 }

@@ -95,7 +95,9 @@ impl Ddl {
     pub async fn settle_late_rows(&self) -> Result<(), SqlError> {
         let session = self.pool.take(Purpose::Long).await?;
         session.begin().await?;
-        let tables = session.written(&sql!("late_rows_settle"), &[]).await?;
+        let tables = session
+            .generate_statements(&sql!("late_rows_settle"), &[])
+            .await?;
         let whole = |table: &String| QueuedKey::whole_table(table, QueueReason::Schema);
         queue::enqueue_keys(&session, &tables.iter().map(whole).collect::<Vec<_>>()).await?;
         session.commit().await?;

@@ -10,14 +10,18 @@ impl Ddl {
     /// The author of a statement that has failed here beside the streams.
     pub async fn author_of_failed(&self) -> Result<Option<NodeId>, SqlError> {
         let sql = sql!("index_failed_author");
-        let row = self.pool.pooled(Purpose::Observe).maybe(&sql, &[]).await?;
+        let row = self
+            .pool
+            .pooled(Purpose::Observe)
+            .optional_row(&sql, &[])
+            .await?;
         row.map(|row| column(sql.name, &row, 0).map(NodeId))
             .transpose()
     }
 
     /// A collation that the author uses, and that this server can't have.
     pub async fn missing_collation(&self, author: &Source) -> anyhow::Result<Option<String>> {
-        let needed = author.ask(sql!("collations_needed").text).await?;
+        let needed = author.query_text(sql!("collations_needed").text).await?;
         let sql = sql!("collation_missing");
         let row = self
             .pool
@@ -38,7 +42,7 @@ impl Ddl {
 
     /// Keeps the changes of this node that the author has discarded. Code of users may run, so the session ends.
     pub async fn keep_discarded(&self, author: &Source) -> anyhow::Result<()> {
-        let changes = author.ask(sql!("discarded_changes").text).await?;
+        let changes = author.query_text(sql!("discarded_changes").text).await?;
         let session = self.pool.open(Purpose::Copy).await?;
         session.rows(&sql!("discarded_keep"), &[&changes]).await?;
         Ok(())
@@ -48,7 +52,7 @@ impl Ddl {
     pub async fn resend_discarded(&self) -> Result<(), SqlError> {
         let session = self.pool.open(Purpose::Apply).await?;
         let sql = sql!("discarded_resend");
-        while session.maybe(&sql, &[]).await?.is_some() {}
+        while session.optional_row(&sql, &[]).await?.is_some() {}
         Ok(())
     }
 }

@@ -2,7 +2,7 @@
 
 use super::Ddl;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{Params, Session, Sql, SqlError, chain, column, sql};
+use crate::postgres::client::session::{Params, Session, Sql, SqlError, column, error_chain, sql};
 use std::sync::atomic::Ordering;
 use tokio_postgres::error::SqlState;
 use uuid::Uuid;
@@ -40,7 +40,7 @@ impl Ddl {
             }
             let problem = match self.create_index(&index).await {
                 Err(error) if is_interrupted(&error) => return Err(error),
-                Err(error) if !is_settled(&error) => Some(chain(&error)),
+                Err(error) if !is_settled(&error) => Some(error_chain(&error)),
                 Ok(()) | Err(_) => None,
             };
             if problem.is_some() {
@@ -130,7 +130,7 @@ fn is_interrupted(error: &SqlError) -> bool {
     if let SqlError::Refused { sqlstate, .. } = error {
         return sqlstate.starts_with("57") || sqlstate.starts_with("40");
     }
-    error.retry()
+    error.is_transient()
 }
 
 /// It is there already, or its table isn't any more.

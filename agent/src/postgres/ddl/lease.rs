@@ -151,7 +151,7 @@ impl Ddl {
         let users = self
             .pool
             .pooled(Purpose::Lease)
-            .written(&sql!("schema_lease_users"), &[])
+            .generate_statements(&sql!("schema_lease_users"), &[])
             .await?;
         Ok(users)
     }

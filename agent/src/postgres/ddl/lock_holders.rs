@@ -55,7 +55,7 @@ impl Ddl {
     pub async fn end_lock_holder(&self, holder: &LockHolder) -> Result<bool, SqlError> {
         let session = self.pool.pooled(Purpose::Change);
         let ended = session
-            .maybe(&sql!("lock_holder_end"), &[&holder.pid])
+            .optional_row(&sql!("lock_holder_end"), &[&holder.pid])
             .await?;
         Ok(ended.is_some())
     }

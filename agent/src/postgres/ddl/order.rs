@@ -11,7 +11,7 @@ use pgaa_core::ids::{Lsn, NodeId};
 use pgaa_core::rows::RowValues;
 use pgaa_core::schema::order::{ChangeOrder, SchemaProgress};
 
-fn progress(json: &str) -> anyhow::Result<SchemaProgress> {
+fn parse_progress(json: &str) -> anyhow::Result<SchemaProgress> {
     let (newest, changed_at, wal) = serde_json::from_str(json)?;
     Ok(SchemaProgress {
         newest,
@@ -23,7 +23,7 @@ fn progress(json: &str) -> anyhow::Result<SchemaProgress> {
 impl Source {
     /// Which schema changes this server has run.
     pub async fn schema_progress(&self) -> anyhow::Result<SchemaProgress> {
-        progress(&self.ask(sql!("schema_progress").text).await?)
+        parse_progress(&self.query_text(sql!("schema_progress").text).await?)
     }
 }
 
@@ -32,7 +32,7 @@ impl Ddl {
     pub async fn schema_progress(&self) -> anyhow::Result<SchemaProgress> {
         let sql = sql!("schema_progress");
         let row = self.pool.pooled(Purpose::Observe).row(&sql, &[]).await?;
-        progress(&column::<String>(sql.name, &row, 0)?)
+        parse_progress(&column::<String>(sql.name, &row, 0)?)
     }
 
     /// How the schema changes of another node's transaction relate to those that were run here.
@@ -60,7 +60,11 @@ impl Ddl {
     /// A node whose schema change was run here behind one that it didn't know, and how many such changes there are.
     pub async fn reordered(&self) -> Result<Option<(NodeId, i64)>, SqlError> {
         let sql = sql!("schema_reordered");
-        let row = self.pool.pooled(Purpose::Observe).maybe(&sql, &[]).await?;
+        let row = self
+            .pool
+            .pooled(Purpose::Observe)
+            .optional_row(&sql, &[])
+            .await?;
         row.map(|row| {
             Ok((
                 NodeId(column(sql.name, &row, 0)?),
@@ -88,7 +92,7 @@ impl Ddl {
             &self.pool.pooled(Purpose::Long).row(&sql, &[]).await?,
             0,
         )?;
-        let there = other.ask(sql.text).await?;
+        let there = other.query_text(sql.text).await?;
         Ok((!here.is_empty() && !there.is_empty()).then(|| here == there))
     }
 }

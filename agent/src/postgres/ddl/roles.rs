@@ -69,7 +69,7 @@ impl Ddl {
 
     /// Gives what a role owns here the owners that another node has.
     pub async fn take_owners(&self, from: &Source, former: &str) -> anyhow::Result<()> {
-        let owners = from.ask("SELECT pgaa.owners_as_json()").await?;
+        let owners = from.query_text("SELECT pgaa.owners_as_json()").await?;
         self.pool
             .pooled(Purpose::Change)
             .rows(&sql!("owners_take"), &[&owners, &former])

@@ -29,7 +29,7 @@ pub(in crate::postgres) struct KeySequence {
 
 impl KeySequence {
     /// What is wrong with it: two nodes would give the same value, or few are left.
-    pub(in crate::postgres) fn trouble(&self) -> Option<SequenceFacts> {
+    pub(in crate::postgres) fn problem(&self) -> Option<SequenceFacts> {
         let left = self.last.saturating_sub(self.given);
         let few = left < self.last.saturating_sub(self.first) / FEW;
         (!self.ranged || few).then(|| SequenceFacts {
@@ -42,7 +42,7 @@ impl KeySequence {
 }
 
 /// Every sequence that feeds a key column.
-pub(in crate::postgres) async fn list(
+pub(in crate::postgres) async fn list_key_sequences(
     session: &Session,
     excluded: &Vec<String>,
     migrated: bool,
@@ -65,7 +65,7 @@ pub(in crate::postgres) async fn list(
         });
     }
     let oids: Vec<u32> = found.iter().map(|feeding| feeding.sequence_oid).collect();
-    let states = states(session, &oids).await?;
+    let states = read_states(session, &oids).await?;
     for feeding in &mut found {
         feeding.given = states.get(&feeding.sequence_oid).copied().unwrap_or(0);
     }
@@ -93,11 +93,11 @@ async fn mark_stepped(session: &Session, found: &mut [KeySequence]) -> Result<()
     Ok(())
 }
 
-async fn states(session: &Session, oids: &Vec<u32>) -> Result<BTreeMap<u32, i64>, SqlError> {
+async fn read_states(session: &Session, oids: &Vec<u32>) -> Result<BTreeMap<u32, i64>, SqlError> {
     let what = "reading sequences";
     let mut states = BTreeMap::new();
     for query in session
-        .written(&sql!("sequence_states_query"), &[oids])
+        .generate_statements(&sql!("sequence_states_query"), &[oids])
         .await?
     {
         for row in session.rows_of(what, &query).await? {
@@ -170,7 +170,7 @@ impl Ddl {
     ) -> Result<Vec<SequenceFix>, SqlError> {
         let session = self.pool.take(Purpose::Change).await?;
         let mut fixes: Vec<SequenceFix> = Vec::new();
-        for feeding in list(&session, &self.pool.excluded_schemas, true).await? {
+        for feeding in list_key_sequences(&session, &self.pool.excluded_schemas, true).await? {
             let named = names.is_empty() || names.contains(&feeding.sequence);
             if !named || fixes.iter().any(|fix| fix.sequence == feeding.sequence) {
                 continue;

@@ -3,7 +3,7 @@
 use super::Ddl;
 use super::yielding::YieldTo;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{Params, SqlError, chain, column, sql};
+use crate::postgres::client::session::{Params, SqlError, column, error_chain, sql};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use uuid::Uuid;
@@ -49,7 +49,7 @@ impl Ddl {
         took: Duration,
     ) -> Result<(), SqlError> {
         let waited = matches!(error, SqlError::TimedOut { .. });
-        let problem = (!waited).then(|| chain(error));
+        let problem = (!waited).then(|| error_chain(error));
         let values: Params<'_> = &[&due.requests, &problem, &took.as_secs_f64()];
         self.pool
             .pooled(Purpose::Change)

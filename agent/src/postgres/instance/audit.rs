@@ -64,7 +64,11 @@ pub struct Audit {
 
 /// Compares. `files` may be left empty: sources are less exact then.
 #[must_use]
-pub fn audit(settings: &[SettingRow], files: &[FileRow], needed: &RequiredSettings) -> Audit {
+pub fn audit_settings(
+    settings: &[SettingRow],
+    files: &[FileRow],
+    needed: &RequiredSettings,
+) -> Audit {
     let row = |name: &str| {
         settings
             .iter()
@@ -80,12 +84,12 @@ pub fn audit(settings: &[SettingRow], files: &[FileRow], needed: &RequiredSettin
         .items
         .iter()
         .filter(|item| restart_pending.is_empty() || !restart_corrects(item, files))
-        .filter_map(|item| drift(item, row(item.name), files))
+        .filter_map(|item| setting_drift(item, row(item.name), files))
         .collect();
     drifts.sort_by(|a, b| a.name.cmp(&b.name));
     let errors = files
         .iter()
-        .filter_map(|line| refused(line, &restart_pending))
+        .filter_map(|line| line_error(line, &restart_pending))
         .collect();
     Audit {
         drifts,
@@ -114,7 +118,7 @@ fn is_pending(row: &SettingRow, files: &[FileRow]) -> bool {
 
 /// The values of the files, but the running ones where those wait for a restart or are refused.
 #[must_use]
-pub fn working(settings: &[SettingRow], files: &[FileRow]) -> Parameters {
+pub fn working_parameters(settings: &[SettingRow], files: &[FileRow]) -> Parameters {
     let is_applied = |line: &&FileRow| line.error.is_none();
     let of_line = |line: &FileRow| {
         Some((
@@ -174,7 +178,7 @@ pub fn backstop_bytes(settings: &[SettingRow]) -> Option<u64> {
     file.ends_with(OUR_FILE).then_some(megabytes << 20)
 }
 
-fn refused(line: &FileRow, restart_pending: &[String]) -> Option<String> {
+fn line_error(line: &FileRow, restart_pending: &[String]) -> Option<String> {
     let error = line.error.as_deref()?;
     let name = line.name.as_deref().unwrap_or_default();
     // PostgreSQL reports a change that needs a restart as an error too. A removed line has no name, only this
@@ -193,7 +197,7 @@ fn refused(line: &FileRow, restart_pending: &[String]) -> Option<String> {
     };
     Some(format!(
         "{}: {name}{error}",
-        place(&line.sourcefile, line.sourceline)
+        describe_location(&line.sourcefile, line.sourceline)
     ))
 }
 
@@ -207,7 +211,7 @@ fn restart_corrects(item: &Item, files: &[FileRow]) -> bool {
     value.is_some_and(|value| item.value.as_deref() == Some(value) || item.rule.holds(value))
 }
 
-fn drift(item: &Item, row: Option<&SettingRow>, files: &[FileRow]) -> Option<SettingDrift> {
+fn setting_drift(item: &Item, row: Option<&SettingRow>, files: &[FileRow]) -> Option<SettingDrift> {
     // A library that isn't loaded is the cause, and is reported once.
     let row = row?;
     if item.rule.holds(&row.setting) {
@@ -222,13 +226,13 @@ fn drift(item: &Item, row: Option<&SettingRow>, files: &[FileRow]) -> Option<Set
         name: row.name.clone(),
         value: format!("{}{unit}", row.setting),
         needed: item.in_words(),
-        source: source(row, files),
+        source: describe_source(row, files),
         needs_restart: row.context == "postmaster",
     })
 }
 
 /// Where the value comes from, for people.
-fn source(row: &SettingRow, files: &[FileRow]) -> String {
+fn describe_source(row: &SettingRow, files: &[FileRow]) -> String {
     if row.pending_restart {
         let last = files
             .iter()
@@ -236,20 +240,20 @@ fn source(row: &SettingRow, files: &[FileRow]) -> String {
         return match last {
             Some(line) => {
                 let value = line.setting.as_deref().unwrap_or_default();
-                let place = place(&line.sourcefile, line.sourceline);
-                format!("before the restart that '{value}' ({place}) waits for")
+                let address = describe_location(&line.sourcefile, line.sourceline);
+                format!("before the restart that '{value}' ({address}) waits for")
             }
             None => "before the restart that the new value waits for".to_owned(),
         };
     }
     match (&row.sourcefile, row.sourceline) {
-        (Some(file), Some(line)) => place(file, line),
+        (Some(file), Some(line)) => describe_location(file, line),
         (Some(file), None) => file.clone(),
         (None, _) => row.source.clone(),
     }
 }
 
-fn place(file: &str, line: i32) -> String {
+fn describe_location(file: &str, line: i32) -> String {
     let name = file.rsplit('/').next().unwrap_or(file);
     if name == "postgresql.auto.conf" {
         format!("ALTER SYSTEM ({name}:{line})")
@@ -293,7 +297,8 @@ mod tests {
             setting: Some("pglogical, \"/s/pgaa.so\"".to_owned()),
             ..FileRow::default()
         }];
-        let with = |version| audit(&[row("pgaa.module_version", version)], &files, &needed);
+        let with =
+            |version| audit_settings(&[row("pgaa.module_version", version)], &files, &needed);
         let current = Audit {
             has_module: Some(true),
             ..Audit::default()
@@ -320,7 +325,7 @@ mod tests {
             ..Audit::default()
         };
         assert_eq!(
-            audit(&settings, &files, &RequiredSettings::default()),
+            audit_settings(&settings, &files, &RequiredSettings::default()),
             expected
         );
     }
@@ -365,7 +370,7 @@ mod tests {
         let resolution = row("pglogical.conflict_resolution", "apply_remote");
         let differences = |libraries: &SettingRow, files: &[FileRow]| {
             let settings = [libraries.clone(), size.clone(), resolution.clone()];
-            audit(&settings, files, &needed).drifts.len()
+            audit_settings(&settings, files, &needed).drifts.len()
         };
         assert_eq!(differences(&libraries, &files), 2, "no restart is due");
         libraries.pending_restart = true;
@@ -409,7 +414,7 @@ mod tests {
             line("max_replication_slots", "9", "setting could not be applied"),
             line("wurks", "1", "unrecognized configuration parameter"),
         ];
-        let found = audit(
+        let found = audit_settings(
             &[
                 waiting("wal_level", "replica"),
                 waiting("max_replication_slots", "10"),

@@ -37,14 +37,14 @@ pub enum BlockError {
 }
 
 /// Where one block is, in bytes.
-struct BlockPlace {
+struct BlockSpan {
     /// With its marks.
     whole: Range<usize>,
     /// Between its marks.
     inner: Range<usize>,
 }
 
-fn blocks(file: &[u8]) -> Result<Vec<BlockPlace>, BlockError> {
+fn find_blocks(file: &[u8]) -> Result<Vec<BlockSpan>, BlockError> {
     let mut found = Vec::new();
     let mut open: Option<(usize, usize, usize)> = None;
     let mut at = 0;
@@ -60,7 +60,7 @@ fn blocks(file: &[u8]) -> Result<Vec<BlockPlace>, BlockError> {
             let Some((start, inner, _)) = open.take() else {
                 return Err(BlockError::NoBeginning { line: number });
             };
-            found.push(BlockPlace {
+            found.push(BlockSpan {
                 whole: start..next,
                 inner: inner..at,
             });
@@ -74,10 +74,10 @@ fn blocks(file: &[u8]) -> Result<Vec<BlockPlace>, BlockError> {
 }
 
 /// The file without our block (or blocks: a copied one is ours as well).
-pub fn remove(existing: &[u8]) -> Result<Vec<u8>, BlockError> {
+pub fn remove_block(existing: &[u8]) -> Result<Vec<u8>, BlockError> {
     let mut rest = Vec::with_capacity(existing.len());
     let mut at = 0;
-    for BlockPlace { whole, .. } in blocks(existing)? {
+    for BlockSpan { whole, .. } in find_blocks(existing)? {
         rest.extend_from_slice(existing.get(at..whole.start).unwrap_or_default());
         at = whole.end;
     }
@@ -87,8 +87,8 @@ pub fn remove(existing: &[u8]) -> Result<Vec<u8>, BlockError> {
 
 /// The file with `lines` as our only block, at its top: PostgreSQL takes the first line that
 /// matches, so ours have to come before all others.
-pub fn splice(existing: &[u8], lines: &str) -> Result<Vec<u8>, BlockError> {
-    let rest = remove(existing)?;
+pub fn splice_block(existing: &[u8], lines: &str) -> Result<Vec<u8>, BlockError> {
+    let rest = remove_block(existing)?;
     let newline = if lines.is_empty() || lines.ends_with('\n') {
         ""
     } else {
@@ -101,8 +101,8 @@ pub fn splice(existing: &[u8], lines: &str) -> Result<Vec<u8>, BlockError> {
 
 /// The lines of our block; `None` when there is no block. Of several the first counts, as it
 /// does for PostgreSQL.
-pub fn lines(existing: &[u8]) -> Result<Option<String>, BlockError> {
-    let found = blocks(existing)?;
+pub fn block_lines(existing: &[u8]) -> Result<Option<String>, BlockError> {
+    let found = find_blocks(existing)?;
     let inner = found
         .first()
         .and_then(|block| existing.get(block.inner.clone()));
@@ -127,22 +127,29 @@ mod tests {
             b"\xff\xfe\0",
             &huge,
         ] {
-            let once = splice(rest, "x\ny").unwrap();
+            let once = splice_block(rest, "x\ny").unwrap();
             assert!(once.starts_with(BEGIN.as_bytes()) && once.ends_with(rest));
-            assert_eq!(remove(&once).unwrap(), rest);
-            assert_eq!(splice(&once, "x\ny\n").unwrap(), once, "not idempotent");
-            assert_eq!(lines(&once).unwrap().as_deref(), Some("x\ny\n"));
-            assert_eq!(remove(&splice(&once, "other").unwrap()).unwrap(), rest);
+            assert_eq!(remove_block(&once).unwrap(), rest);
+            assert_eq!(
+                splice_block(&once, "x\ny\n").unwrap(),
+                once,
+                "not idempotent"
+            );
+            assert_eq!(block_lines(&once).unwrap().as_deref(), Some("x\ny\n"));
+            assert_eq!(
+                remove_block(&splice_block(&once, "other").unwrap()).unwrap(),
+                rest
+            );
         }
     }
 
     #[test]
     fn lines_before_the_block_and_copies_of_it_are_healed() {
-        let ours = String::from_utf8(splice(b"", "x").unwrap()).unwrap();
+        let ours = String::from_utf8(splice_block(b"", "x").unwrap()).unwrap();
         let file = format!("a\n{ours}b\n{}c", ours.replace('\n', "\r\n"));
         assert_eq!(
-            splice(file.as_bytes(), "y").unwrap(),
-            splice(b"a\nb\nc", "y").unwrap()
+            splice_block(file.as_bytes(), "y").unwrap(),
+            splice_block(b"a\nb\nc", "y").unwrap()
         );
     }
 
@@ -161,8 +168,12 @@ mod tests {
             ),
         ];
         for (file, error) in cases {
-            assert_eq!(splice(file.as_bytes(), "y"), Err(error.clone()), "{file}");
-            assert_eq!(lines(file.as_bytes()), Err(error));
+            assert_eq!(
+                splice_block(file.as_bytes(), "y"),
+                Err(error.clone()),
+                "{file}"
+            );
+            assert_eq!(block_lines(file.as_bytes()), Err(error));
         }
     }
 
@@ -187,14 +198,14 @@ mod tests {
                 .flat_map(|_| pieces[rng.random_range(0..pieces.len())])
                 .copied()
                 .collect();
-            let Ok(once) = splice(&file, "x\n") else {
+            let Ok(once) = splice_block(&file, "x\n") else {
                 refused += 1;
                 continue;
             };
             spliced += 1;
-            assert_eq!(splice(&once, "x\n").unwrap(), once);
-            let rest = remove(&file).unwrap();
-            assert_eq!(remove(&once).unwrap(), rest);
+            assert_eq!(splice_block(&once, "x\n").unwrap(), once);
+            let rest = remove_block(&file).unwrap();
+            assert_eq!(remove_block(&once).unwrap(), rest);
             assert!(once.ends_with(&rest));
         }
         assert!(

@@ -25,7 +25,7 @@ pub struct Assigned {
 impl Assigned {
     /// "file:line".
     #[must_use]
-    pub fn place(&self) -> String {
+    pub fn location(&self) -> String {
         format!("{}:{}", self.file.display(), self.line)
     }
 
@@ -125,7 +125,7 @@ impl Files {
         };
         self.read.push(path.to_owned());
         let directory = path.parent().unwrap_or(Path::new("/"));
-        for (line, name, value) in parse(&String::from_utf8_lossy(&text)) {
+        for (line, name, value) in parse_assignments(&String::from_utf8_lossy(&text)) {
             let target = directory.join(&value);
             match name.as_str() {
                 "include" => self.read_file(&target, true, depth + 1)?,
@@ -164,7 +164,7 @@ impl Files {
 /// The assignments of one file: line, name in lower case, value. Lines that PostgreSQL would
 /// refuse are passed over: PostgreSQL names them itself (`pg_file_settings`).
 #[must_use]
-pub fn parse(text: &str) -> Vec<(usize, String, String)> {
+pub fn parse_assignments(text: &str) -> Vec<(usize, String, String)> {
     let line = |(index, line): (usize, &str)| {
         let (name, value) = parse_line(line)?;
         Some((index + 1, name, value))
@@ -185,7 +185,7 @@ fn parse_line(line: &str) -> Option<(String, String)> {
     let rest = rest.trim_start();
     let rest = rest.strip_prefix('=').unwrap_or(rest).trim_start();
     let value = match rest.strip_prefix('\'') {
-        Some(quoted) => unquote(quoted)?,
+        Some(quoted) => unquote_value(quoted)?,
         None => {
             let end = rest
                 .find(|c: char| c.is_whitespace() || c == '#')
@@ -197,7 +197,7 @@ fn parse_line(line: &str) -> Option<(String, String)> {
 }
 
 /// The string after its opening quote, the way `guc-file.l` reads it; `None` when it isn't closed.
-fn unquote(text: &str) -> Option<String> {
+fn unquote_value(text: &str) -> Option<String> {
     let mut value = String::new();
     let mut chars = text.chars().peekable();
     loop {
@@ -220,7 +220,7 @@ fn unquote(text: &str) -> Option<String> {
 
 /// A value as a quoted string of a configuration file.
 #[must_use]
-pub fn quote(value: &str) -> String {
+pub fn quote_value(value: &str) -> String {
     let mut quoted = String::from("'");
     for c in value.chars() {
         match c {
@@ -237,8 +237,8 @@ pub fn quote(value: &str) -> String {
 
 /// Parameters as the lines of a configuration file.
 #[must_use]
-pub fn lines(parameters: &BTreeMap<String, String>) -> String {
-    let line = |(name, value): (&String, &String)| format!("{name} = {}\n", quote(value));
+pub fn render_lines(parameters: &BTreeMap<String, String>) -> String {
+    let line = |(name, value): (&String, &String)| format!("{name} = {}\n", quote_value(value));
     parameters.iter().map(line).collect()
 }
 
@@ -270,7 +270,7 @@ mod tests {
     fn lines_are_read_as_postgresql_reads_them() {
         let text = "# no\n Port=5433# x\r\nlisten_addresses '*'  # y\nx.y = 'it''s \\'a\\' \\\\'\n\
                     = 3\nbroken = 'x\nflag\nt = 1min\n\u{130}X = 1\n";
-        let found: Vec<_> = parse(text)
+        let found: Vec<_> = parse_assignments(text)
             .into_iter()
             .map(|(line, name, value)| format!("{line} {name} {value}"))
             .collect();
@@ -288,9 +288,9 @@ mod tests {
     #[test]
     fn what_is_quoted_is_read_back() {
         for value in ["", "plain", "it's", "C:\\x", "a\nb", "\"q\", r", "\\'"] {
-            let text = format!("x = {}", quote(value));
+            let text = format!("x = {}", quote_value(value));
             assert_eq!(
-                parse(&text),
+                parse_assignments(&text),
                 [(1, "x".to_owned(), value.to_owned())],
                 "{text}"
             );
@@ -326,7 +326,7 @@ mod tests {
             ["a=auto 1", "b=1 2", "c=95 1", "d=2 6"]
         );
         assert_eq!(
-            foreign["a"].place(),
+            foreign["a"].location(),
             path("postgresql.auto.conf").display().to_string() + ":1"
         );
     }

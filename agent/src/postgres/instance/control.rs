@@ -34,7 +34,7 @@ impl Instance {
         let (settings, files) = self.settings().await?;
         let fixed = settings.iter().filter(|it| it.context == "postmaster");
         Ok((
-            audit::working(&settings, &files),
+            audit::working_parameters(&settings, &files),
             fixed.map(|it| it.name.to_ascii_lowercase()).collect(),
         ))
     }
@@ -54,10 +54,10 @@ impl Instance {
             })
             .collect();
         let opened = Session::open_with(
-            &self.pool.place,
+            &self.pool.address,
             &self.pool.database,
             Purpose::Observe,
-            pinned::options(&options),
+            pinned::connection_options(&options),
         )
         .await;
         let Err(SqlError::Rejected {
@@ -84,7 +84,7 @@ impl Instance {
     /// Compares the server with what is needed, now.
     pub async fn audit(&self, needed: &RequiredSettings) -> Result<Audit, SqlError> {
         let (settings, files) = self.settings().await?;
-        Ok(audit::audit(&settings, &files, needed))
+        Ok(audit::audit_settings(&settings, &files, needed))
     }
 
     /// The lines of pg_hba.conf with which the server would not start. Until a reload, TLS may still be off.
@@ -92,7 +92,7 @@ impl Instance {
         let mut errors = self
             .any_session()
             .await?
-            .written(&sql!(shared "hba_errors"), &[])
+            .generate_statements(&sql!(shared "hba_errors"), &[])
             .await?;
         errors.retain(|error| !error.ends_with("SSL is disabled"));
         Ok(errors)
@@ -100,7 +100,7 @@ impl Instance {
 
     /// The mesh's database may not exist yet.
     async fn any_session(&self) -> Result<Session, SqlError> {
-        Session::open(&self.pool.place, "postgres", Purpose::Observe).await
+        Session::open(&self.pool.address, "postgres", Purpose::Observe).await
     }
 
     /// Keeps the settings that a restored mesh inherits in the database, and so in its backups.
@@ -189,7 +189,7 @@ pub(in crate::postgres) async fn setting_rows(
     let rows = session.rows(&settings, &[]).await?;
     Ok((
         rows.iter()
-            .map(|row| setting(settings.name, row))
+            .map(|row| setting_row(settings.name, row))
             .collect::<Result<_, _>>()?,
         lines
             .iter()
@@ -198,7 +198,7 @@ pub(in crate::postgres) async fn setting_rows(
     ))
 }
 
-fn setting(what: &'static str, row: &Row) -> Result<SettingRow, SqlError> {
+fn setting_row(what: &'static str, row: &Row) -> Result<SettingRow, SqlError> {
     Ok(SettingRow {
         name: column(what, row, 0)?,
         setting: column(what, row, 1)?,

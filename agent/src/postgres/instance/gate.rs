@@ -5,7 +5,7 @@
 
 use super::block::{self, BlockError};
 use super::conf::{ConfError, Files};
-use super::hba::{self, Gate, HbaError, Who};
+use super::hba::{self, Gate, HbaError, HbaSubjects};
 use super::ident;
 use super::owner::{Owner, OwnerError};
 use crate::config::{PostgresSettings, Settings};
@@ -97,34 +97,38 @@ pub struct AccessRules {
 }
 
 /// Reads what the two files say.
-pub fn access(settings: &Settings) -> Result<AccessRules, GateError> {
+pub fn current_access(settings: &Settings) -> Result<AccessRules, GateError> {
     let owner = Owner::of(&settings.postgres.data_dir)?;
-    owner.act(|| read_access(&AccessFiles::of(&settings.postgres)?))?
+    owner.run_as(|| read_access(&AccessFiles::of(&settings.postgres)?))?
 }
 
 /// Reads what these two files say. Call it as their owner.
 pub(in crate::postgres) fn read_access(files: &AccessFiles) -> Result<AccessRules, GateError> {
-    let gate = hba::gate_of(&read(&files.hba)?).map_err(damaged(&files.hba))?;
-    let members = ident::members_of(&read(&files.ident)?).map_err(damaged(&files.ident))?;
+    let gate = hba::gate_of(&read_or_empty(&files.hba)?).map_err(block_error(&files.hba))?;
+    let members =
+        ident::members_of(&read_or_empty(&files.ident)?).map_err(block_error(&files.ident))?;
     Ok(AccessRules { gate, members })
 }
 
 /// Sets the gate and leaves the members as they are.
 pub fn set_gate(settings: &Settings, gate: Gate) -> Result<ChangedFiles, GateError> {
-    let members = access(settings)?.members;
+    let members = current_access(settings)?.members;
     set_access(settings, gate, &members)
 }
 
 /// Lets exactly `members` in by certificate and leaves the gate as it is; a server without our
 /// block has an open one.
-pub fn admit(settings: &Settings, members: &BTreeSet<NodeId>) -> Result<ChangedFiles, GateError> {
-    let gate = access(settings)?.gate.unwrap_or(Gate::Open);
+pub fn admit_members(
+    settings: &Settings,
+    members: &BTreeSet<NodeId>,
+) -> Result<ChangedFiles, GateError> {
+    let gate = current_access(settings)?.gate.unwrap_or(Gate::Open);
     set_access(settings, gate, members)
 }
 
 /// Writes both files as the settings are now; gate and members stay as they are.
 pub fn refresh_access(settings: &Settings) -> Result<ChangedFiles, GateError> {
-    let found = access(settings)?;
+    let found = current_access(settings)?;
     match found.gate {
         Some(gate) => set_access(settings, gate, &found.members),
         None => Ok(ChangedFiles::default()),
@@ -140,7 +144,7 @@ pub(in crate::postgres) fn set_access(
 ) -> Result<ChangedFiles, GateError> {
     let owner = Owner::of(&settings.postgres.data_dir)?;
     let os_user = owner.name.clone();
-    owner.act(|| set_files(settings, gate, members, &os_user))?
+    owner.run_as(|| set_files(settings, gate, members, &os_user))?
 }
 
 fn set_files(
@@ -150,7 +154,7 @@ fn set_files(
     os_user: &str,
 ) -> Result<ChangedFiles, GateError> {
     let postgres = &settings.postgres;
-    let who = Who {
+    let who = HbaSubjects {
         database: &settings.policy.database,
         mesh_role: &postgres.mesh_role,
         superuser: &postgres.superuser,
@@ -161,49 +165,49 @@ fn set_files(
     if !files.hba.exists() {
         return Err(GateError::Missing(files.hba));
     }
-    let hba_before = read(&files.hba)?;
-    let ident_before = read(&files.ident)?;
+    let hba_before = read_or_empty(&files.hba)?;
+    let ident_before = read_or_empty(&files.ident)?;
     // root may become anybody anyway, and an agent may run as root in a demonstration.
     let os_users = BTreeSet::from([os_user.to_owned(), "root".to_owned()]);
     let ident_after = ident::ident_lines(members, &os_users, who)
-        .and_then(|lines| Ok(block::splice(&ident_before, &lines)?))
-        .map_err(refused(&files.ident))?;
-    let hba_after = with_gate(&hba_before, gate, who, os_user).map_err(refused(&files.hba))?;
+        .and_then(|lines| Ok(block::splice_block(&ident_before, &lines)?))
+        .map_err(hba_error(&files.ident))?;
+    let hba_after = with_gate(&hba_before, gate, who, os_user).map_err(hba_error(&files.hba))?;
     // The maps first: pg_hba.conf names them.
     Ok(ChangedFiles {
-        ident: replace(&files.ident, &ident_before, &ident_after)?,
-        hba: replace(&files.hba, &hba_before, &hba_after)?,
+        ident: replace_if_changed(&files.ident, &ident_before, &ident_after)?,
+        hba: replace_if_changed(&files.hba, &hba_before, &hba_after)?,
     })
 }
 
 fn with_gate(
     existing: &[u8],
     gate: Gate,
-    who: Who<'_>,
+    who: HbaSubjects<'_>,
     os_user: &str,
 ) -> Result<Vec<u8>, HbaError> {
-    let admitted = hba::admits_locally(&block::remove(existing)?, who, os_user);
+    let admitted = hba::admits_locally(&block::remove_block(existing)?, who, os_user);
     let lines = hba::gate_lines(gate, who, !admitted)?;
-    Ok(block::splice(existing, &lines)?)
+    Ok(block::splice_block(existing, &lines)?)
 }
 
-fn refused(path: &Path) -> impl FnOnce(HbaError) -> GateError {
+fn hba_error(path: &Path) -> impl FnOnce(HbaError) -> GateError {
     let path = path.to_owned();
     move |source| GateError::Refused { path, source }
 }
 
-fn damaged(path: &Path) -> impl FnOnce(BlockError) -> GateError {
-    let refuse = refused(path);
+fn block_error(path: &Path) -> impl FnOnce(BlockError) -> GateError {
+    let refuse = hba_error(path);
     move |source| refuse(HbaError::Block(source))
 }
 
-fn read(path: &Path) -> Result<Vec<u8>, DurableError> {
+fn read_or_empty(path: &Path) -> Result<Vec<u8>, DurableError> {
     Ok(durable::read(path)?.unwrap_or_default())
 }
 
 /// Writes `after` where it differs from `before`, keeping the file's mode, and a symbolic link
 /// where the operator put one. Call it as the owner of the file.
-pub(in crate::postgres) fn replace(
+pub(in crate::postgres) fn replace_if_changed(
     path: &Path,
     before: &[u8],
     after: &[u8],

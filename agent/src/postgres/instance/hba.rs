@@ -12,20 +12,20 @@ pub const MESH_MAP: &str = "pgaa";
 pub const LOCAL_MAP: &str = "pgaa_local";
 
 const OPEN_SIGN: &str = "# gate: open";
-const SHUT_SIGN: &str = "# gate: shut";
+const BLOCKED_MARKER: &str = "# gate: shut";
 
 /// May applications reach the mesh's database?
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Gate {
     /// Only the local superuser and the mesh itself.
-    Shut,
+    Closed,
     /// Whoever the operator's own lines admit.
     Open,
 }
 
 /// Who the lines are about.
 #[derive(Debug, Clone, Copy)]
-pub struct Who<'a> {
+pub struct HbaSubjects<'a> {
     /// The mesh's database.
     pub database: &'a str,
     /// The role that other nodes' servers log in with.
@@ -52,7 +52,7 @@ pub enum HbaError {
 }
 
 /// A name as one token that stands for itself, whatever keyword it looks like.
-pub(in crate::postgres) fn quote(name: &str) -> Result<String, HbaError> {
+pub(in crate::postgres) fn quote_name(name: &str) -> Result<String, HbaError> {
     let refuse = |why| Err(HbaError::Name(name.to_owned(), why));
     if name.is_empty() {
         return refuse("it is empty");
@@ -68,23 +68,23 @@ pub(in crate::postgres) fn quote(name: &str) -> Result<String, HbaError> {
 }
 
 /// The lines for `gate`. `local_login`: is a line needed that lets the agent in?
-pub fn gate_lines(gate: Gate, who: Who<'_>, local_login: bool) -> Result<String, HbaError> {
-    let database = quote(who.database)?;
-    let mesh = quote(who.mesh_role)?;
-    let superuser = quote(who.superuser)?;
+pub fn gate_lines(gate: Gate, who: HbaSubjects<'_>, local_login: bool) -> Result<String, HbaError> {
+    let database = quote_name(who.database)?;
+    let mesh = quote_name(who.mesh_role)?;
+    let superuser = quote_name(who.superuser)?;
     let sign = match gate {
-        Gate::Shut => SHUT_SIGN,
+        Gate::Closed => BLOCKED_MARKER,
         Gate::Open => OPEN_SIGN,
     };
     let mut lines = vec![sign.to_owned()];
-    if local_login || gate == Gate::Shut || !who.rules.is_empty() {
+    if local_login || gate == Gate::Closed || !who.rules.is_empty() {
         lines.push(format!("local   all {superuser} peer map={LOCAL_MAP}"));
     }
     lines.push(format!("hostssl {database} {mesh} all cert map={MESH_MAP}"));
     lines.push(format!("local   all,replication {mesh} reject"));
     lines.push(format!("host    all,replication {mesh} all reject"));
     match gate {
-        Gate::Shut => {
+        Gate::Closed => {
             lines.push(format!("local   {database} all reject"));
             lines.push(format!("host    {database} all all reject"));
         }
@@ -101,18 +101,18 @@ pub fn gate_lines(gate: Gate, who: Who<'_>, local_login: bool) -> Result<String,
 
 /// Which gate the file holds; `None` when it holds none of ours.
 pub fn gate_of(existing: &[u8]) -> Result<Option<Gate>, BlockError> {
-    let Some(lines) = block::lines(existing)? else {
+    let Some(lines) = block::block_lines(existing)? else {
         return Ok(None);
     };
     // A block that lost its sign counts as open: shutting applications out is never a guess.
-    let shut = lines.lines().any(|line| line.trim_end() == SHUT_SIGN);
-    Ok(Some(if shut { Gate::Shut } else { Gate::Open }))
+    let shut = lines.lines().any(|line| line.trim_end() == BLOCKED_MARKER);
+    Ok(Some(if shut { Gate::Closed } else { Gate::Open }))
 }
 
 /// Do the operator's own lines (`rest`, without our block) let `os_user` in as the superuser on
 /// the Unix socket? `false` also where it can't be told: a line of ours does no harm then.
 #[must_use]
-pub fn admits_locally(rest: &[u8], who: Who<'_>, os_user: &str) -> bool {
+pub fn admits_locally(rest: &[u8], who: HbaSubjects<'_>, os_user: &str) -> bool {
     let text = String::from_utf8_lossy(rest);
     // A continued line can hide another; such files are rare enough not to be read here.
     if text.lines().any(|line| line.trim_end().ends_with('\\')) {
@@ -120,12 +120,12 @@ pub fn admits_locally(rest: &[u8], who: Who<'_>, os_user: &str) -> bool {
     }
     let lines: Vec<_> = text
         .lines()
-        .map(fields)
+        .map(split_fields)
         .filter(|fields| !fields.is_empty())
         .collect();
     let admits = |database: &str| {
         for line in &lines {
-            match matches(line, database, who.superuser) {
+            match matches_local_login(line, database, who.superuser) {
                 Some(false) => {}
                 Some(true) => return lets_in(line, os_user == who.superuser),
                 None => return false,
@@ -137,7 +137,7 @@ pub fn admits_locally(rest: &[u8], who: Who<'_>, os_user: &str) -> bool {
 }
 
 /// Is this the line for `role` in `database` on the Unix socket? `None` when it can't be told.
-fn matches(line: &[Vec<String>], database: &str, role: &str) -> Option<bool> {
+fn matches_local_login(line: &[Vec<String>], database: &str, role: &str) -> Option<bool> {
     let [kind, databases, roles, ..] = line else {
         return None;
     };
@@ -175,7 +175,7 @@ fn lets_in(line: &[Vec<String>], same_name: bool) -> bool {
 }
 
 /// Splits a line the way PostgreSQL does: fields apart by spaces, each a list apart by commas.
-pub(super) fn fields(line: &str) -> Vec<Vec<String>> {
+pub(super) fn split_fields(line: &str) -> Vec<Vec<String>> {
     let mut fields: Vec<Vec<String>> = Vec::new();
     let mut word = String::new();
     let (mut in_quotes, mut in_word, mut after_comma) = (false, false, false);
@@ -212,7 +212,7 @@ pub(super) fn fields(line: &str) -> Vec<Vec<String>> {
 mod tests {
     use super::*;
 
-    const WHO: Who<'_> = Who {
+    const WHO: HbaSubjects<'_> = HbaSubjects {
         database: "shop",
         mesh_role: "pgaa_mesh",
         superuser: "postgres",
@@ -229,13 +229,13 @@ mod tests {
             host    all,replication \"pgaa_mesh\" all reject\n\
             local   \"shop\" all reject\n\
             host    \"shop\" all all reject\n";
-        assert_eq!(gate_lines(Gate::Shut, WHO, false).unwrap(), expected);
+        assert_eq!(gate_lines(Gate::Closed, WHO, false).unwrap(), expected);
     }
 
     #[test]
     fn clients_come_in_while_the_gate_is_open() {
         let clients = ["10.0.1.0/24".to_owned()];
-        let who = Who {
+        let who = HbaSubjects {
             clients: &clients,
             ..WHO
         };
@@ -243,15 +243,15 @@ mod tests {
         let open = gate_lines(Gate::Open, who, false).unwrap();
         // After the lines that keep the mesh's role out.
         assert!(open.ends_with(&format!(" all reject\n{line}")), "{open}");
-        let shut = gate_lines(Gate::Shut, who, false).unwrap();
+        let shut = gate_lines(Gate::Closed, who, false).unwrap();
         assert!(!shut.contains(line), "{shut}");
     }
 
     #[test]
     fn the_gate_is_read_back() {
-        for gate in [Gate::Shut, Gate::Open] {
+        for gate in [Gate::Closed, Gate::Open] {
             let lines = gate_lines(gate, WHO, true).unwrap();
-            let file = block::splice(b"local all all peer\n", &lines).unwrap();
+            let file = block::splice_block(b"local all all peer\n", &lines).unwrap();
             assert_eq!(gate_of(&file), Ok(Some(gate)));
         }
         assert_eq!(gate_of(b"# gate: shut\n"), Ok(None));
@@ -259,10 +259,10 @@ mod tests {
 
     #[test]
     fn odd_names_are_quoted_or_refused() {
-        assert_eq!(quote("a\"b, #\\").unwrap(), "\"a\"\"b, #\\\"");
-        assert_eq!(quote("all").unwrap(), "\"all\"");
+        assert_eq!(quote_name("a\"b, #\\").unwrap(), "\"a\"\"b, #\\\"");
+        assert_eq!(quote_name("all").unwrap(), "\"all\"");
         for bad in ["", "a\nb", "a\r", "/x", "\0"] {
-            assert!(quote(bad).is_err(), "{bad:?} was taken");
+            assert!(quote_name(bad).is_err(), "{bad:?} was taken");
         }
     }
 

@@ -2,8 +2,8 @@
 //! to the configuration that worked.
 
 use super::conf::{self, Assigned, Files};
-use super::gate::replace;
-use super::next_start::objection;
+use super::gate::replace_if_changed;
+use super::next_start::parameter_objection;
 use super::owner::Owner;
 use super::provision::{OUR_FILE, ProvisionError};
 use crate::config::{Parameters, Settings};
@@ -41,22 +41,22 @@ pub struct WorkingParameters {
     pub fixed_at_start: BTreeSet<String>,
 }
 
-fn read<T: DeserializeOwned + Send>(
+fn read_state<T: DeserializeOwned + Send>(
     settings: &Settings,
     name: &str,
 ) -> Result<Option<T>, ProvisionError> {
     let path = settings.paths.state_dir.join(name);
-    Ok(Owner::of(&settings.postgres.data_dir)?.act(|| durable::read_json(&path))??)
+    Ok(Owner::of(&settings.postgres.data_dir)?.run_as(|| durable::read_json(&path))??)
 }
 
-/// Why the server refuses each parameter, as of the last [`vet`].
-pub fn refused(settings: &Settings) -> Result<BTreeMap<String, String>, ProvisionError> {
-    Ok(read(settings, REFUSED)?.unwrap_or_default())
+/// Why the server refuses each parameter, as of the last [`vet_parameters`].
+pub fn refused_parameters(settings: &Settings) -> Result<BTreeMap<String, String>, ProvisionError> {
+    Ok(read_state(settings, REFUSED)?.unwrap_or_default())
 }
 
 /// The failed start that holds parameters back.
 pub fn failed_start(settings: &Settings) -> Result<Option<FailedStart>, ProvisionError> {
-    let failed: Option<FailedStart> = read(settings, FAILED)?;
+    let failed: Option<FailedStart> = read_state(settings, FAILED)?;
     Ok(failed.filter(|it| it.configured == settings.postgres.parameters && !it.instead.is_empty()))
 }
 
@@ -71,7 +71,7 @@ pub(super) fn usable_parameters(settings: &Settings) -> Result<Parameters, Provi
     if usable.is_empty() {
         return Ok(usable);
     }
-    let refused = refused(settings)?;
+    let refused = refused_parameters(settings)?;
     usable.retain(|name, _| !refused.contains_key(name));
     for (name, value) in failed_start(settings)?.unwrap_or_default().instead {
         match value {
@@ -83,25 +83,25 @@ pub(super) fn usable_parameters(settings: &Settings) -> Result<Parameters, Provi
 }
 
 /// Finds the parameters that this server refuses: one of them would make it ignore all its files. Returns a line for each.
-pub fn vet(settings: &Settings) -> Result<Vec<String>, ProvisionError> {
+pub fn vet_parameters(settings: &Settings) -> Result<Vec<String>, ProvisionError> {
     let configured = &settings.postgres.parameters;
     let mut found = BTreeMap::new();
-    if objection(settings, configured)?.is_some() {
+    if parameter_objection(settings, configured)?.is_some() {
         let mut accepted = Parameters::new();
         // Libraries define parameters.
         let (libraries, others): (Vec<_>, Vec<_>) =
             configured.iter().partition(|(name, _)| *name == LIBRARIES);
         for (name, value) in libraries.into_iter().chain(others) {
             accepted.insert(name.clone(), value.clone());
-            if let Some(why) = objection(settings, &accepted)? {
+            if let Some(why) = parameter_objection(settings, &accepted)? {
                 accepted.remove(name);
                 found.insert(name.clone(), why);
             }
         }
     }
-    if found != refused(settings)? {
+    if found != refused_parameters(settings)? {
         let path = settings.paths.state_dir.join(REFUSED);
-        Owner::of(&settings.postgres.data_dir)?.act(|| durable::write_json(&path, &found))??;
+        Owner::of(&settings.postgres.data_dir)?.run_as(|| durable::write_json(&path, &found))??;
     }
     Ok(found
         .iter()
@@ -110,8 +110,8 @@ pub fn vet(settings: &Settings) -> Result<Vec<String>, ProvisionError> {
 }
 
 /// The last configuration with which the server has started.
-pub fn working(settings: &Settings) -> Result<Option<WorkingParameters>, ProvisionError> {
-    read(settings, WORKING)
+pub fn last_working(settings: &Settings) -> Result<Option<WorkingParameters>, ProvisionError> {
+    read_state(settings, WORKING)
 }
 
 /// Stores it.
@@ -129,7 +129,7 @@ pub(super) fn note_attempt(settings: &Settings) -> Result<(), ProvisionError> {
         let control = control_file(settings)?.unwrap_or_default();
         durable::write(&settings.paths.state_dir.join(ATTEMPT), &control, 0o600)
     };
-    Ok(Owner::of(&settings.postgres.data_dir)?.act(note)??)
+    Ok(Owner::of(&settings.postgres.data_dir)?.run_as(note)??)
 }
 
 /// Has the server not run since systemd last started it? Every run changes the control file, so this tells a start that has
@@ -158,8 +158,11 @@ pub struct Reversal<'a> {
 }
 
 /// Takes back what has changed since the server last started. Returns what it has taken back; our file has yet to be written.
-pub fn revert(settings: &Settings, reversal: &Reversal<'_>) -> Result<Vec<String>, ProvisionError> {
-    let (postgres, working) = (&settings.postgres, working(settings)?);
+pub fn revert_changes(
+    settings: &Settings,
+    reversal: &Reversal<'_>,
+) -> Result<Vec<String>, ProvisionError> {
+    let (postgres, working) = (&settings.postgres, last_working(settings)?);
     let before = |name: &str| working.as_ref()?.values.get(name).cloned();
     let mut failed = failed_start(settings)?.unwrap_or_default();
     let mut reverted = Vec::new();
@@ -170,7 +173,7 @@ pub fn revert(settings: &Settings, reversal: &Reversal<'_>) -> Result<Vec<String
         if line.file != postgres.config_dir.join(OUR_FILE) {
             if reversal.edits_files && working.is_some() {
                 revert_line(&name, &line, before(&name))?;
-                reverted.push(format!("{name} in {}", line.place()));
+                reverted.push(format!("{name} in {}", line.location()));
             }
         } else if postgres.parameters.contains_key(&name)
             && failed.instead.insert(name.clone(), before(&name)).is_none()
@@ -187,7 +190,9 @@ pub fn revert(settings: &Settings, reversal: &Reversal<'_>) -> Result<Vec<String
 /// It stays one line, so that the numbers of the others hold.
 fn revert_line(name: &str, line: &Assigned, value: Option<String>) -> Result<(), DurableError> {
     let before = durable::read(&line.file)?.unwrap_or_default();
-    let setting = value.map_or_else(String::new, |it| format!("{name} = {} ", conf::quote(&it)));
+    let setting = value.map_or_else(String::new, |it| {
+        format!("{name} = {} ", conf::quote_value(&it))
+    });
     let prefix = format!("{setting}# pgaa-agent: PostgreSQL did not start with: ");
     let lines = before.split_inclusive(|byte| *byte == b'\n').zip(1..);
     let after = lines.flat_map(|(text, number)| {
@@ -200,5 +205,5 @@ fn revert_line(name: &str, line: &Assigned, value: Option<String>) -> Result<(),
             text,
         ]
     });
-    replace(&line.file, &before, &after.collect::<Vec<_>>().concat()).map(drop)
+    replace_if_changed(&line.file, &before, &after.collect::<Vec<_>>().concat()).map(drop)
 }

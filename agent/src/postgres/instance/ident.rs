@@ -3,7 +3,7 @@
 //! Pure. One line a member and no patterns: a member that is forgotten loses its line.
 
 use super::block::{self, BlockError};
-use super::hba::{HbaError, LOCAL_MAP, MESH_MAP, Who, quote};
+use super::hba::{HbaError, HbaSubjects, LOCAL_MAP, MESH_MAP, quote_name};
 use pgaa_core::ids::NodeId;
 use std::collections::BTreeSet;
 
@@ -11,13 +11,13 @@ use std::collections::BTreeSet;
 pub fn ident_lines(
     members: &BTreeSet<NodeId>,
     os_users: &BTreeSet<String>,
-    who: Who<'_>,
+    who: HbaSubjects<'_>,
 ) -> Result<String, HbaError> {
-    let mesh = quote(who.mesh_role)?;
-    let superuser = quote(who.superuser)?;
+    let mesh = quote_name(who.mesh_role)?;
+    let superuser = quote_name(who.superuser)?;
     let mut lines = String::new();
     for user in os_users {
-        lines += &format!("{LOCAL_MAP} {} {superuser}\n", quote(user)?);
+        lines += &format!("{LOCAL_MAP} {} {superuser}\n", quote_name(user)?);
     }
     for member in members {
         lines += &format!("{MESH_MAP} {member} {mesh}\n");
@@ -27,7 +27,7 @@ pub fn ident_lines(
 
 /// The members that our block lets in.
 pub fn members_of(existing: &[u8]) -> Result<BTreeSet<NodeId>, BlockError> {
-    let lines = block::lines(existing)?.unwrap_or_default();
+    let lines = block::block_lines(existing)?.unwrap_or_default();
     let member = |line: &str| {
         let mut words = line.split_whitespace();
         (words.next() == Some(MESH_MAP))
@@ -46,7 +46,7 @@ mod tests {
         let node = |n: u128| NodeId(uuid::Uuid::from_u128(n));
         let members = BTreeSet::from([node(1), node(7)]);
         let users = BTreeSet::from(["al ice".to_owned()]);
-        let who = Who {
+        let who = HbaSubjects {
             database: "shop",
             mesh_role: "mesh",
             superuser: "postgres",
@@ -60,7 +60,7 @@ mod tests {
              pgaa 00000000-0000-0000-0000-000000000001 \"mesh\"\n\
              pgaa 00000000-0000-0000-0000-000000000007 \"mesh\"\n"
         );
-        let file = block::splice(b"pgaa x y\n", &lines).unwrap();
+        let file = block::splice_block(b"pgaa x y\n", &lines).unwrap();
         assert_eq!(members_of(&file).unwrap(), members);
         assert_eq!(members_of(b"").unwrap(), BTreeSet::new());
     }

@@ -22,11 +22,11 @@ const REREAD: Duration = Duration::from_secs(10);
 /// Remembers what the files said.
 #[derive(Debug, Default)]
 pub struct Inspector {
-    seen: Option<SeenBefore>,
+    cached: Option<CachedRules>,
 }
 
 #[derive(Debug)]
-struct SeenBefore {
+struct CachedRules {
     files: AccessFiles,
     stamps: [Option<Stamp>; 2],
     at: Mono,
@@ -38,7 +38,7 @@ struct SeenBefore {
 type Stamp = (u64, u64, u64, i64, i64);
 
 /// `None` where nothing can be told; then nothing counts as unchanged.
-fn stamp(path: &Path) -> Option<Stamp> {
+fn file_stamp(path: &Path) -> Option<Stamp> {
     let found = fs::metadata(path).ok()?;
     Some((
         found.dev(),
@@ -49,8 +49,8 @@ fn stamp(path: &Path) -> Option<Stamp> {
     ))
 }
 
-fn stamps(files: &AccessFiles) -> [Option<Stamp>; 2] {
-    [stamp(&files.hba), stamp(&files.ident)]
+fn file_stamps(files: &AccessFiles) -> [Option<Stamp>; 2] {
+    [file_stamp(&files.hba), file_stamp(&files.ident)]
 }
 
 impl Inspector {
@@ -58,36 +58,36 @@ impl Inspector {
     pub fn inspect(&mut self, settings: &Settings, now: Mono, facts: &mut PostgresFacts) {
         match self.access(settings, now) {
             Ok(access) => {
-                facts.gate_open = access.gate != Some(Gate::Shut);
+                facts.gate_open = access.gate != Some(Gate::Closed);
                 facts.admitted.clone_from(&access.members);
             }
-            Err(error) => facts.hba_errors.push(chain(&error)),
+            Err(error) => facts.hba_errors.push(error_chain(&error)),
         }
     }
 
     fn access(&mut self, settings: &Settings, now: Mono) -> Result<&AccessRules, GateError> {
-        let known = self.seen.take().filter(|seen| {
-            let stamps = stamps(&seen.files);
+        let known = self.cached.take().filter(|cached| {
+            let stamps = file_stamps(&cached.files);
             stamps.iter().all(Option::is_some)
-                && stamps == seen.stamps
-                && now.since(seen.at) < REREAD
+                && stamps == cached.stamps
+                && now.since(cached.at) < REREAD
         });
-        let seen = match known {
-            Some(seen) => seen,
-            None => read(settings, now)?,
+        let cached = match known {
+            Some(cached) => cached,
+            None => read_access_files(settings, now)?,
         };
-        Ok(&self.seen.insert(seen).access)
+        Ok(&self.cached.insert(cached).access)
     }
 }
 
 /// Finds the files and reads them. The stamps are taken first: a file that changes meanwhile is
 /// read again by the next look.
-fn read(settings: &Settings, now: Mono) -> Result<SeenBefore, GateError> {
+fn read_access_files(settings: &Settings, now: Mono) -> Result<CachedRules, GateError> {
     let postgres = &settings.postgres;
-    Owner::of(&postgres.data_dir)?.act(|| {
+    Owner::of(&postgres.data_dir)?.run_as(|| {
         let files = AccessFiles::of(postgres)?;
-        Ok(SeenBefore {
-            stamps: stamps(&files),
+        Ok(CachedRules {
+            stamps: file_stamps(&files),
             at: now,
             access: gate::read_access(&files)?,
             files,
@@ -95,7 +95,7 @@ fn read(settings: &Settings, now: Mono) -> Result<SeenBefore, GateError> {
     })?
 }
 
-fn chain(error: &dyn Error) -> String {
+fn error_chain(error: &dyn Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
     while let Some(error) = cause {
@@ -110,10 +110,10 @@ mod tests {
     use super::*;
     use crate::config::{MachineFacts, Sources, load};
     use crate::postgres::instance::block;
-    use crate::postgres::instance::hba::{Who, gate_lines};
+    use crate::postgres::instance::hba::{HbaSubjects, gate_lines};
     use nix::unistd::{User, chown, geteuid};
 
-    const WHO: Who<'_> = Who {
+    const WHO: HbaSubjects<'_> = HbaSubjects {
         database: "shop",
         mesh_role: "pgaa_mesh",
         superuser: "postgres",
@@ -132,7 +132,7 @@ mod tests {
     fn write_hba(directory: &Path, gate: Gate) {
         let lines = gate_lines(gate, WHO, false).unwrap();
         let path = directory.join("pg_hba.conf");
-        fs::write(&path, block::splice(b"", &lines).unwrap()).unwrap();
+        fs::write(&path, block::splice_block(b"", &lines).unwrap()).unwrap();
         give_away(&path);
     }
 
@@ -169,7 +169,7 @@ mod tests {
             assert_eq!(facts.hba_errors, Vec::<String>::new());
             facts.gate_open
         };
-        for gate in [Gate::Shut, Gate::Open, Gate::Shut] {
+        for gate in [Gate::Closed, Gate::Open, Gate::Closed] {
             write_hba(directory.path(), gate);
             for _ in 0..2 {
                 assert_eq!(is_open(), gate == Gate::Open);

@@ -69,7 +69,7 @@ impl Library {
     pub fn find(settings: &Settings, owner: &Owner) -> Result<Library, ProvisionError> {
         let state_dir = &settings.paths.state_dir;
         let major =
-            owner.act(|| durable::read(&settings.postgres.data_dir.join("PG_VERSION")))??;
+            owner.run_as(|| durable::read(&settings.postgres.data_dir.join("PG_VERSION")))??;
         let major: String = major
             .into_iter()
             .flatten()
@@ -97,7 +97,7 @@ impl Library {
         let Some(bytes) = shipped.read()? else {
             return Ok(None);
         };
-        let written = owner.act(|| {
+        let written = owner.run_as(|| {
             let outdated = durable::read(&self.copy)?.as_ref() != Some(&bytes);
             if outdated {
                 durable::make_directory(self.copy.parent().unwrap_or(&self.copy), 0o700)?;
@@ -111,7 +111,7 @@ impl Library {
     /// Never names a file that is missing: the server would not start.
     pub fn preload(self, owner: &Owner) -> Result<Preload, ProvisionError> {
         let path = self.copy.display().to_string();
-        let copied = owner.act(|| self.copy.exists())?;
+        let copied = owner.run_as(|| self.copy.exists())?;
         Ok(self.shipped.and(match copied {
             true => Ok(path),
             false => Err(ModuleProblem::NotPreloaded(path)),

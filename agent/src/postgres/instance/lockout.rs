@@ -1,6 +1,6 @@
 //! Finds an access rule that rejects all applications. The agent's own sessions would never notice one.
 
-use super::hba::fields;
+use super::hba::split_fields;
 use crate::config::Settings;
 use pgaa_core::status::{Finding, FindingCode, Health};
 use std::net::IpAddr;
@@ -32,15 +32,15 @@ impl Lockout {
 
 /// The first one in these settings.
 #[must_use]
-pub fn lockout(settings: &Settings) -> Option<Lockout> {
-    find(
+pub fn first_lockout(settings: &Settings) -> Option<Lockout> {
+    find_in_rules(
         &settings.policy.database,
         &settings.postgres.access_rules,
         &settings.postgres.clients,
     )
 }
 
-fn find(database: &str, rules: &[String], clients: &[String]) -> Option<Lockout> {
+fn find_in_rules(database: &str, rules: &[String], clients: &[String]) -> Option<Lockout> {
     // Without clients, the machine's own pg_hba.conf admits the applications.
     let anywhere = clients.is_empty().then_some("0.0.0.0/0");
     clients
@@ -50,7 +50,7 @@ fn find(database: &str, rules: &[String], clients: &[String]) -> Option<Lockout>
         .find_map(|network| {
             let (rule, rejects) = rules
                 .iter()
-                .find_map(|rule| Some((rule, rejects(rule, database, network)?)))?;
+                .find_map(|rule| Some((rule, rejects_network(rule, database, network)?)))?;
             rejects.then(|| Lockout {
                 rule: rule.clone(),
                 network: network.to_owned(),
@@ -59,8 +59,8 @@ fn find(database: &str, rules: &[String], clients: &[String]) -> Option<Lockout>
 }
 
 /// True if the rule rejects all logins from the network, false if it may admit some, and `None` if later rules decide.
-fn rejects(rule: &str, database: &str, network: &str) -> Option<bool> {
-    let fields = fields(rule);
+fn rejects_network(rule: &str, database: &str, network: &str) -> Option<bool> {
+    let fields = split_fields(rule);
     let [kind, databases, roles, address, method, ..] = &fields[..] else {
         return None;
     };
@@ -72,16 +72,16 @@ fn rejects(rule: &str, database: &str, network: &str) -> Option<bool> {
     if has(method, &["reject"]) {
         return (has(databases, &["all", database])
             && has(roles, &["all"])
-            && contains(address, network)?)
+            && network_contains(address, network)?)
         .then_some(true);
     }
-    let is_disjoint =
-        contains(address, network) == Some(false) && contains(network, address) == Some(false);
+    let is_disjoint = network_contains(address, network) == Some(false)
+        && network_contains(network, address) == Some(false);
     (has(databases, &["all", "sameuser", "samerole", database]) && !is_disjoint).then_some(false)
 }
 
 /// `None` for a host's name.
-fn contains(outer: &str, inner: &str) -> Option<bool> {
+fn network_contains(outer: &str, inner: &str) -> Option<bool> {
     let prefix = |network: &str| {
         if network == "all" {
             return Some(String::new());
@@ -124,7 +124,7 @@ mod tests {
         ] {
             let rules: Vec<String> = rules.split("; ").map(str::to_owned).collect();
             assert_eq!(
-                find("shop", &rules, &["10.0.1.0/24".to_owned()]).is_some(),
+                find_in_rules("shop", &rules, &["10.0.1.0/24".to_owned()]).is_some(),
                 is_locked,
                 "{rules:?}"
             );

@@ -23,7 +23,7 @@ pub struct Dependents {
 
 /// The lines that would break replication.
 #[must_use]
-pub fn obstacles(
+pub fn find_obstacles(
     settings: &Settings,
     needed: &RequiredSettings,
     files: &Files,
@@ -40,7 +40,7 @@ pub fn obstacles(
         let is_loaded = |path: &String| split_list(&line.value).contains(path);
         let is_right = item.rule.allows(&line.value)
             && (item.name != LIBRARIES || module.is_none_or(is_loaded));
-        (!is_right).then(|| overridden(item, line))
+        (!is_right).then(|| overridden_obstacle(item, line))
     };
     let vital = needed
         .items
@@ -59,7 +59,7 @@ pub fn obstacles(
     vital.filter_map(of_item).chain(notes).collect()
 }
 
-fn overridden(item: &Item, line: &Assigned) -> StartObstacle {
+fn overridden_obstacle(item: &Item, line: &Assigned) -> StartObstacle {
     let name = item.name;
     let (needed, instead) = match name {
         LIBRARIES => {
@@ -83,33 +83,33 @@ fn overridden(item: &Item, line: &Assigned) -> StartObstacle {
         name: name.to_owned(),
         text: format!(
             "{} sets {name} to '{}', and replication needs {needed}",
-            source(line),
+            describe_source(line),
             line.value
         ),
-        remedy: removal(name, line) + &instead,
+        remedy: removal_command(name, line) + &instead,
     }
 }
 
 /// Who has set a line, for people.
 #[must_use]
-pub fn source(line: &Assigned) -> String {
+pub fn describe_source(line: &Assigned) -> String {
     match line.is_by_alter_system() {
         true => "ALTER SYSTEM".to_owned(),
-        false => line.place(),
+        false => line.location(),
     }
 }
 
 /// How to remove a line.
 #[must_use]
-pub fn removal(name: &str, line: &Assigned) -> String {
+pub fn removal_command(name: &str, line: &Assigned) -> String {
     match line.is_by_alter_system() {
         true => format!("ALTER SYSTEM RESET {name}"),
-        false => format!("remove {}", line.place()),
+        false => format!("remove {}", line.location()),
     }
 }
 
 /// PostgreSQL's own objection to its files.
-pub fn refusal(settings: &Settings) -> Result<Option<StartObstacle>, ProvisionError> {
+pub fn server_refusal(settings: &Settings) -> Result<Option<StartObstacle>, ProvisionError> {
     Ok(Trial::new(settings)?.of_files()?.map(|why| StartObstacle {
         name: String::new(),
         text: format!("it would not start: {why}"),
@@ -138,7 +138,7 @@ pub fn is_outdated(needed: &RequiredSettings, files: &Files, ours: &Path) -> boo
 }
 
 /// Why this server can't use these `[parameters]`.
-pub fn objection(
+pub fn parameter_objection(
     settings: &Settings,
     parameters: &Parameters,
 ) -> Result<Objection, ProvisionError> {

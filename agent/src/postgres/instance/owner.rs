@@ -152,7 +152,7 @@ impl Owner {
     /// Does `work` with this user's rights to files. It runs on a thread of its own, because the
     /// identity for the file system belongs to a thread (setfsuid(2)); leaving uid 0 that way
     /// also takes away the capabilities that overrule permissions.
-    pub fn act<T: Send>(&self, work: impl FnOnce() -> T + Send) -> Result<T, OwnerError> {
+    pub fn run_as<T: Send>(&self, work: impl FnOnce() -> T + Send) -> Result<T, OwnerError> {
         if self.is_us() {
             return Ok(work());
         }
@@ -210,13 +210,13 @@ impl Owner {
 
 /// Runs a command to its end and returns what it printed. Output goes to memory and not to a
 /// pipe: a server that the child leaves behind would keep a pipe open for ever.
-pub fn run(command: &mut Command, time_max: Duration) -> Result<String, ChildError> {
-    let program = describe(command);
+pub fn run_to_end(command: &mut Command, time_max: Duration) -> Result<String, ChildError> {
+    let program = describe_command(command);
     let start_failed = |source| ChildError::Start {
         program: program.clone(),
         source,
     };
-    let mut printed = capture().map_err(start_failed)?;
+    let mut printed = capture_file().map_err(start_failed)?;
     let stdout = printed.try_clone().map_err(start_failed)?;
     let stderr = printed.try_clone().map_err(start_failed)?;
     command.stdin(Stdio::null()).stdout(stdout).stderr(stderr);
@@ -234,14 +234,14 @@ pub fn run(command: &mut Command, time_max: Duration) -> Result<String, ChildErr
                 program,
                 status,
                 code,
-                output: tail(&output),
+                output: output_tail(&output),
             });
         }
         if clocks.mono().since(started) > time_max {
             // Whether it still lives is of no interest; it is ours, and reaped.
             let _ = child.kill();
             let _ = child.wait();
-            let output = tail(&read_all(&mut printed));
+            let output = output_tail(&read_all(&mut printed));
             return Err(ChildError::TimedOut {
                 program,
                 seconds: time_max.as_secs(),
@@ -252,7 +252,7 @@ pub fn run(command: &mut Command, time_max: Duration) -> Result<String, ChildErr
     }
 }
 
-fn describe(command: &Command) -> String {
+fn describe_command(command: &Command) -> String {
     let words = std::iter::once(command.get_program()).chain(command.get_args());
     words
         .map(|word| word.to_string_lossy().into_owned())
@@ -260,7 +260,7 @@ fn describe(command: &Command) -> String {
         .join(" ")
 }
 
-fn capture() -> io::Result<File> {
+fn capture_file() -> io::Result<File> {
     let memory = memfd_create("output", MFdFlags::MFD_CLOEXEC).map_err(io::Error::from)?;
     Ok(File::from(memory))
 }
@@ -278,7 +278,7 @@ fn read_all(file: &mut File) -> String {
 
 /// The end of a text, for a message.
 #[must_use]
-pub(in crate::postgres) fn tail(text: &str) -> String {
+pub(in crate::postgres) fn output_tail(text: &str) -> String {
     let text = text.trim();
     let mut start = text.len().saturating_sub(TAIL_BYTES);
     while !text.is_char_boundary(start) {
@@ -299,15 +299,15 @@ mod tests {
             command
         };
         assert_eq!(
-            run(&mut shell("echo a; echo b >&2"), Duration::from_secs(9)).unwrap(),
+            run_to_end(&mut shell("echo a; echo b >&2"), Duration::from_secs(9)).unwrap(),
             "a\nb\n"
         );
-        let error = run(&mut shell("echo why; exit 3"), Duration::from_secs(9)).unwrap_err();
+        let error = run_to_end(&mut shell("echo why; exit 3"), Duration::from_secs(9)).unwrap_err();
         assert!(
             error.to_string().ends_with("(exit status: 3): why"),
             "{error}"
         );
-        let error = run(
+        let error = run_to_end(
             &mut shell("echo slow; exec sleep 60"),
             Duration::from_millis(200),
         )
@@ -315,16 +315,17 @@ mod tests {
         assert!(matches!(error, ChildError::TimedOut { .. }), "{error}");
         // A child that leaves somebody behind who holds its output doesn't hold us.
         assert_eq!(
-            run(&mut shell("sleep 3 & echo gone"), Duration::from_secs(9)).unwrap(),
+            run_to_end(&mut shell("sleep 3 & echo gone"), Duration::from_secs(9)).unwrap(),
             "gone\n"
         );
-        let error = run(&mut Command::new("/nonexistent"), Duration::from_secs(9)).unwrap_err();
+        let error =
+            run_to_end(&mut Command::new("/nonexistent"), Duration::from_secs(9)).unwrap_err();
         assert!(matches!(error, ChildError::Start { .. }), "{error}");
     }
 
     #[test]
     fn the_tail_respects_characters() {
-        assert_eq!(tail(" x\n"), "x");
-        assert!(tail(&"ä".repeat(5_000)).len() <= TAIL_BYTES);
+        assert_eq!(output_tail(" x\n"), "x");
+        assert!(output_tail(&"ä".repeat(5_000)).len() <= TAIL_BYTES);
     }
 }

@@ -6,11 +6,11 @@
 //! extension are made later, over SQL.
 
 use super::conf::{self, ConfError, Files};
-use super::gate::{self, AccessFiles, GateError, replace};
+use super::gate::{self, AccessFiles, GateError, replace_if_changed};
 use super::hba::Gate;
 use super::layout::LayoutKind;
 use super::owner::{Owner, OwnerError};
-use super::required::{Note, RequiredSettings, SettingInputs, needed};
+use super::required::{Note, RequiredSettings, SettingInputs, required_settings};
 use super::server::{InitFlush, Server, ServerError, is_instance};
 use super::{held, sizing};
 use crate::clock::Clocks;
@@ -62,11 +62,11 @@ pub enum ProvisionError {
     },
     /// There is no server to make ready.
     #[error("there is no PostgreSQL in {}: apt install postgresql-{version} postgresql-{version}-pglogical, then: \
-             systemctl restart pgaa-provision pgaa-agent", .0.display(), version = major(.0))]
+             systemctl restart pgaa-provision pgaa-agent", .0.display(), version = major_version(.0))]
     NoServer(PathBuf),
     /// pglogical isn't installed; a server told to load it would not start.
     #[error("pglogical is not installed for the server in {}: apt install postgresql-{version}-pglogical, \
-             then: systemctl restart pgaa-provision pgaa-agent", .0.display(), version = major(.0))]
+             then: systemctl restart pgaa-provision pgaa-agent", .0.display(), version = major_version(.0))]
     NoPglogical(PathBuf),
     /// The node's certificate can't be made.
     #[error("this node's certificate can't be made")]
@@ -111,7 +111,7 @@ pub enum ProvisionError {
 }
 
 /// The major version whose packages put programs into `bin_dir`; where the path doesn't tell, the distribution's.
-fn major(bin_dir: &Path) -> String {
+fn major_version(bin_dir: &Path) -> String {
     let named = bin_dir.parent().and_then(Path::file_name);
     let named = named.and_then(|name| name.to_str()).unwrap_or_default();
     match named.parse::<u32>() {
@@ -136,7 +136,7 @@ pub struct ProvisionReport {
 }
 
 /// Makes the local PostgreSQL ready.
-pub fn provision(settings: &Settings) -> Result<ProvisionReport, ProvisionError> {
+pub fn provision_server(settings: &Settings) -> Result<ProvisionReport, ProvisionError> {
     let server = Server::new(&settings.postgres)?;
     if !settings.postgres.bin_dir.join("postgres").exists() {
         return Err(ProvisionError::NoServer(settings.postgres.bin_dir.clone()));
@@ -153,7 +153,7 @@ pub fn provision(settings: &Settings) -> Result<ProvisionReport, ProvisionError>
     if is_new_node {
         done.extend(sizing::size_new_server(settings, server.owner())?);
     }
-    done.extend(held::vet(settings)?);
+    done.extend(held::vet_parameters(settings)?);
     let (needed, written) = write_conf(settings)?;
     done.extend(written);
     let gate = write_gate(settings, &server, created, &mut done)?;
@@ -179,19 +179,19 @@ pub fn write_conf(settings: &Settings) -> Result<(RequiredSettings, Vec<String>)
         LayoutKind::Debian { .. } => DEBIAN_HEADER,
         LayoutKind::Bare => BARE_HEADER,
     };
-    let text = render(&needed, header);
+    let text = render_conf(&needed, header);
     let config_dir = &settings.postgres.config_dir;
     let data_dir = &settings.postgres.data_dir;
-    let done = server.owner().act(|| {
+    let done = server.owner().run_as(|| {
         let mut done = Vec::new();
         let ours = config_dir.join(OUR_FILE);
         durable::make_directory(ours.parent().unwrap_or(config_dir), 0o755)?;
         let before = durable::read(&ours)?.unwrap_or_default();
-        if replace(&ours, &before, text.as_bytes())? {
+        if replace_if_changed(&ours, &before, text.as_bytes())? {
             done.push(format!("wrote {}", ours.display()));
         }
         if !Files::read(config_dir, data_dir)?.includes(&ours) {
-            done.push(include(&config_dir.join("postgresql.conf"))?);
+            done.push(ensure_include(&config_dir.join("postgresql.conf"))?);
         }
         Ok::<_, ProvisionError>(done)
     })??;
@@ -201,10 +201,13 @@ pub fn write_conf(settings: &Settings) -> Result<(RequiredSettings, Vec<String>)
 /// The probe before each start of the server `instance` ("15-main"): does [`write_conf`] where
 /// that is the mesh's cluster and an earlier run has made it ready. The first file is
 /// `provision`'s to write, which also makes the certificate that it names.
-pub fn refresh(settings: &Settings, instance: &str) -> Result<Vec<String>, ProvisionError> {
+pub fn refresh_before_start(
+    settings: &Settings,
+    instance: &str,
+) -> Result<Vec<String>, ProvisionError> {
     let server = Server::new(&settings.postgres)?;
     let ours = settings.postgres.config_dir.join(OUR_FILE);
-    let ready = server.owner().act(|| ours.exists())?;
+    let ready = server.owner().run_as(|| ours.exists())?;
     if !is_instance(settings, instance) || !ready {
         return Ok(Vec::new());
     }
@@ -216,7 +219,7 @@ pub fn prepare_start(settings: &Settings) -> Result<Vec<String>, ProvisionError>
     let server = Server::new(&settings.postgres)?;
     // The settings must be right even if the library can't be copied.
     let installed = install_module(settings, server.owner());
-    let vetted = held::vet(settings);
+    let vetted = held::vet_parameters(settings);
     let (_, mut done) = write_conf(settings)?;
     held::note_attempt(settings)?;
     done.extend(installed?);
@@ -230,7 +233,7 @@ pub fn upgrade_module(settings: &Settings) -> Result<bool, ProvisionError> {
     let server = Server::new(&settings.postgres)?;
     let owner = server.owner();
     let Some(ours) =
-        owner.act(|| durable::read(&settings.postgres.config_dir.join(OUR_FILE)))??
+        owner.run_as(|| durable::read(&settings.postgres.config_dir.join(OUR_FILE)))??
     else {
         return Ok(false);
     };
@@ -297,7 +300,7 @@ pub fn needed_with(
     let config_dir = &settings.postgres.config_dir;
     let data_dir = &settings.postgres.data_dir;
     let ours = config_dir.join(OUR_FILE);
-    let (files, disk, written, archive, standbys) = server.owner().act(|| {
+    let (files, disk, written, archive, standbys) = server.owner().run_as(|| {
         let archive = durable::read(&archive_file(settings))?.unwrap_or_default();
         let standbys = durable::read(&standbys_file(settings))?.unwrap_or_default();
         let written = durable::read(&ours)?.unwrap_or_default();
@@ -306,12 +309,12 @@ pub fn needed_with(
         Ok::<_, ProvisionError>((files, disk, written, archive, standbys))
     })??;
     let archive = String::from_utf8_lossy(&archive);
-    Ok(needed(SettingInputs {
+    Ok(required_settings(SettingInputs {
         settings,
         standbys: &String::from_utf8_lossy(&standbys),
         confirms_stored: server
             .owner()
-            .act(|| confirm_stored_file(settings).exists())?,
+            .run_as(|| confirm_stored_file(settings).exists())?,
         archive: Some(archive.trim()).filter(|command| !command.is_empty()),
         tls: &TlsFiles::below(&settings.paths.state_dir),
         kind: server.kind(),
@@ -320,7 +323,7 @@ pub fn needed_with(
         module: &Library::find(settings, server.owner())?.preload(server.owner())?,
         requires_module: server
             .owner()
-            .act(|| module_required_file(settings).exists())?,
+            .run_as(|| module_required_file(settings).exists())?,
         parameters,
         foreign: &files.foreign(&ours),
         backstop_bytes: written_backstop(&String::from_utf8_lossy(&written)),
@@ -329,7 +332,7 @@ pub fn needed_with(
 
 /// `max_slot_wal_keep_size` as an earlier run has written it.
 fn written_backstop(ours: &str) -> Option<u64> {
-    let assigned = conf::parse(ours).into_iter();
+    let assigned = conf::parse_assignments(ours).into_iter();
     let (_, _, value) = assigned
         .into_iter()
         .find(|(_, name, _)| name == "max_slot_wal_keep_size")?;
@@ -346,7 +349,7 @@ const BARE_HEADER: &str = "\
 # A setting below the include line in postgresql.conf overrides this file; `pgaa-agent status` shows where that harms.
 ";
 
-fn render(needed: &RequiredSettings, header: &str) -> String {
+fn render_conf(needed: &RequiredSettings, header: &str) -> String {
     let mut text = header.to_owned();
     for item in &needed.items {
         if let Some(value) = &item.value {
@@ -354,18 +357,18 @@ fn render(needed: &RequiredSettings, header: &str) -> String {
                 "\n# {}\n{} = {}\n",
                 item.reason,
                 item.name,
-                conf::quote(value)
+                conf::quote_value(value)
             );
         }
     }
     if !needed.parameters.is_empty() {
         text += "\n# [parameters]; `pgaa-agent config show` names their sources\n";
     }
-    text + &conf::lines(&needed.parameters)
+    text + &conf::render_lines(&needed.parameters)
 }
 
 /// Makes PostgreSQL read our file where nothing includes it yet.
-fn include(main: &Path) -> Result<String, DurableError> {
+fn ensure_include(main: &Path) -> Result<String, DurableError> {
     let before = durable::read(main)?.unwrap_or_default();
     let mut after = before.clone();
     if after.last().is_some_and(|last| *last != b'\n') {
@@ -374,7 +377,7 @@ fn include(main: &Path) -> Result<String, DurableError> {
     after.extend_from_slice(b"include_if_exists = '");
     after.extend_from_slice(OUR_FILE.as_bytes());
     after.extend_from_slice(b"'\t# added by pgaa-agent\n");
-    replace(main, &before, &after)?;
+    replace_if_changed(main, &before, &after)?;
     Ok(format!(
         "added a line to {} that includes {OUR_FILE}",
         main.display()
@@ -418,7 +421,7 @@ fn wal_bytes(pg_wal: &Path) -> io::Result<u64> {
 fn ensure_certificate(owner: &Owner, state_dir: &Path) -> Result<bool, ProvisionError> {
     let tls = TlsFiles::below(state_dir);
     make_directory(owner, state_dir, 0o700)?;
-    let is_new = owner.act(|| {
+    let is_new = owner.run_as(|| {
         let is_new = !tls.certificate.exists();
         // Opening the identity counts a start of the agent: never beside one that runs.
         if is_new {
@@ -427,7 +430,7 @@ fn ensure_certificate(owner: &Owner, state_dir: &Path) -> Result<bool, Provision
         }
         Ok::<_, ProvisionError>(is_new)
     })??;
-    let readable = |path: &Path| owner.act(|| fs::File::open(path).is_ok());
+    let readable = |path: &Path| owner.run_as(|| fs::File::open(path).is_ok());
     for path in [&tls.certificate, &tls.key, &tls.ca] {
         if !readable(path)? {
             return Err(ProvisionError::NoCertificate {
@@ -436,7 +439,7 @@ fn ensure_certificate(owner: &Owner, state_dir: &Path) -> Result<bool, Provision
             });
         }
     }
-    let key = owner.act(|| fs::metadata(&tls.key))?;
+    let key = owner.run_as(|| fs::metadata(&tls.key))?;
     let mode = key.map_or(0, |metadata| metadata.permissions().mode());
     if mode & 0o077 != 0 {
         return Err(ProvisionError::OpenKey(tls.key));
@@ -454,9 +457,9 @@ fn ensure_cluster(
     let state_dir = &settings.paths.state_dir;
     let intent = state_dir.join(INTENT);
     let owner = server.owner();
-    let exists = || owner.act(|| data_dir.join("PG_VERSION").exists());
+    let exists = || owner.run_as(|| data_dir.join("PG_VERSION").exists());
     if exists()? {
-        if owner.act(|| intent.exists())? {
+        if owner.run_as(|| intent.exists())? {
             return Err(ProvisionError::HalfMade {
                 data_dir: data_dir.clone(),
                 intent,
@@ -464,17 +467,17 @@ fn ensure_cluster(
         }
         return Ok(false);
     }
-    if owner.act(|| fs::read_dir(data_dir).is_ok_and(|mut entries| entries.next().is_some()))? {
+    if owner.run_as(|| fs::read_dir(data_dir).is_ok_and(|mut entries| entries.next().is_some()))? {
         return Err(ProvisionError::NotEmpty(data_dir.clone()));
     }
     make_directory(owner, data_dir.parent().unwrap_or(data_dir), 0o755)?;
     // The stanza in it is that of the lost cluster.
-    owner.act(|| durable::remove(&archive_file(settings)))??;
-    owner.act(|| durable::write(&intent, b"", 0o600))??;
+    owner.run_as(|| durable::remove(&archive_file(settings)))??;
+    owner.run_as(|| durable::write(&intent, b"", 0o600))??;
     let made = server.create(InitFlush::Now);
     // A program that failed has cleaned up after itself; one that was killed has not.
     if made.is_ok() || !exists()? {
-        owner.act(|| durable::remove(&intent))??;
+        owner.run_as(|| durable::remove(&intent))??;
     }
     made?;
     done.push(format!(
@@ -491,7 +494,7 @@ fn make_directory(owner: &Owner, path: &Path, mode: u32) -> Result<(), Provision
         path: path.to_owned(),
         source,
     };
-    let as_owner = owner.act(|| durable::make_directory(path, mode))?;
+    let as_owner = owner.run_as(|| durable::make_directory(path, mode))?;
     let Err(refused) = as_owner else {
         return Ok(());
     };
@@ -519,20 +522,20 @@ fn write_gate(
     is_created: bool,
     done: &mut Vec<String>,
 ) -> Result<Gate, ProvisionError> {
-    let access = gate::access(settings)?;
+    let access = gate::current_access(settings)?;
     let gate = match access.gate {
-        _ if is_created => Gate::Shut,
+        _ if is_created => Gate::Closed,
         Some(gate) => gate,
-        None if server.is_pristine()? => Gate::Shut,
+        None if server.is_pristine()? => Gate::Closed,
         None => Gate::Open,
     };
     let changed = gate::set_access(settings, gate, &access.members)?;
     let files = server
         .owner()
-        .act(|| AccessFiles::of(&settings.postgres))??;
+        .run_as(|| AccessFiles::of(&settings.postgres))??;
     if changed.hba {
         let word = match gate {
-            Gate::Shut => "shut",
+            Gate::Closed => "shut",
             Gate::Open => "open",
         };
         done.push(format!(

@@ -3,7 +3,7 @@
 //! Blocking: call it from a thread that may wait. Knows no SQL and no settings.
 
 use super::layout::LayoutKind;
-use super::owner::{ChildError, Owner, OwnerError, run, tail};
+use super::owner::{ChildError, Owner, OwnerError, output_tail, run_to_end};
 use crate::config::{PostgresSettings, Settings};
 use crate::durable::{self, DurableError};
 use nix::unistd::geteuid;
@@ -18,7 +18,7 @@ use thiserror::Error;
 /// initdb syncs about 40 MB; slow disks take their time.
 const CREATE_MAX: Duration = Duration::from_secs(300);
 /// Questions that are answered at once.
-const ASK_MAX: Duration = Duration::from_secs(30);
+const REQUEST_TIME_MAX: Duration = Duration::from_secs(30);
 /// The first number PostgreSQL gives to an object of a user (`FirstNormalObjectId` in
 /// access/transam.h); initdb stays below it.
 const FIRST_NORMAL_OID: u32 = 16_384;
@@ -121,7 +121,7 @@ pub enum Restart {
 pub fn restart(settings: &Settings) -> Result<Restart, ServerError> {
     let postgres = &settings.postgres;
     if let Some((program, arguments)) = postgres.restart_command.split_first() {
-        run(Command::new(program).args(arguments), RESTART_MAX)?;
+        run_to_end(Command::new(program).args(arguments), RESTART_MAX)?;
         return Ok(Restart::Done);
     }
     let server = Server::new(postgres)?;
@@ -173,11 +173,14 @@ pub fn start_by_systemd(settings: &Settings) -> Result<bool, ServerError> {
         return Ok(false);
     };
     // From now on postgresql.service includes it (postgresql-generator).
-    run(Command::new("systemctl").arg("daemon-reload"), ASK_MAX)?;
+    run_to_end(
+        Command::new("systemctl").arg("daemon-reload"),
+        REQUEST_TIME_MAX,
+    )?;
     let unit = format!("postgresql@{instance}.service");
-    run(
+    run_to_end(
         Command::new("systemctl").args(["start", "--no-block", &unit]),
-        ASK_MAX,
+        REQUEST_TIME_MAX,
     )?;
     Ok(true)
 }
@@ -226,7 +229,7 @@ impl Server {
             superuser.as_str(),
         ];
         let config_file = self.postgres.config_dir.join("postgresql.conf");
-        let is_configured = self.owner.act(|| config_file.exists())?;
+        let is_configured = self.owner.run_as(|| config_file.exists())?;
         let mut command = match &self.kind {
             // pg_createcluster refuses if only the data directory is missing.
             LayoutKind::Debian { version, name } if !is_configured => {
@@ -251,12 +254,12 @@ impl Server {
         if flush == InitFlush::Later {
             command.arg("--no-sync");
         }
-        run(&mut command, CREATE_MAX)?;
+        run_to_end(&mut command, CREATE_MAX)?;
         if is_configured && self.kind != LayoutKind::Bare {
             // The server doesn't read these, and an administrator might edit them.
             let unused = ["postgresql.conf", "pg_hba.conf", "pg_ident.conf"];
             let remove = |name: &&str| durable::remove(&self.postgres.data_dir.join(name));
-            self.owner.act(|| unused.iter().try_for_each(remove))??;
+            self.owner.run_as(|| unused.iter().try_for_each(remove))??;
         }
         Ok(())
     }
@@ -264,13 +267,13 @@ impl Server {
     /// Does it run?
     pub fn status(&self) -> Result<Status, ServerError> {
         let data_dir = &self.postgres.data_dir;
-        let exists = self.owner.act(|| data_dir.join("PG_VERSION").exists())?;
+        let exists = self.owner.run_as(|| data_dir.join("PG_VERSION").exists())?;
         if !exists {
             return Ok(Status::Missing);
         }
         let mut command = self.program("pg_ctl");
         command.arg("status").arg("--pgdata").arg(data_dir);
-        match run(&mut command, ASK_MAX) {
+        match run_to_end(&mut command, REQUEST_TIME_MAX) {
             Ok(_) => Ok(Status::Running),
             // pg_ctl(1): 3 when no server runs.
             Err(ChildError::Failed { code: Some(3), .. }) => Ok(Status::Stopped),
@@ -283,7 +286,7 @@ impl Server {
     pub fn is_pristine(&self) -> Result<bool, ServerError> {
         let mut command = self.program("pg_controldata");
         command.env("LC_ALL", "C").arg(&self.postgres.data_dir);
-        let printed = run(&mut command, ASK_MAX)?;
+        let printed = run_to_end(&mut command, REQUEST_TIME_MAX)?;
         let value = |label: &str| {
             let line = printed.lines().find_map(|line| line.strip_prefix(label));
             line.map_or("", str::trim)
@@ -338,7 +341,7 @@ impl Server {
         if self.status()? == Status::Running {
             let mut command = self.program("pg_ctl");
             command.args(["stop", "--wait", "--mode", "fast", "--pgdata"]);
-            run(command.arg(&self.postgres.data_dir), RESTART_MAX)?;
+            run_to_end(command.arg(&self.postgres.data_dir), RESTART_MAX)?;
         }
         Ok(())
     }
@@ -378,7 +381,7 @@ impl Server {
                 command
             }
         };
-        match run(&mut command, time_max.saturating_add(GRACE)) {
+        match run_to_end(&mut command, time_max.saturating_add(GRACE)) {
             Ok(_) => Ok(()),
             Err(source) => Err(ServerError::Program {
                 source,
@@ -391,11 +394,11 @@ impl Server {
     pub fn reload(&self) -> Result<(), ServerError> {
         if self.status()? == Status::Running {
             let mut command = self.program("pg_ctl");
-            run(
+            run_to_end(
                 command
                     .args(["reload", "--pgdata"])
                     .arg(&self.postgres.data_dir),
-                ASK_MAX,
+                REQUEST_TIME_MAX,
             )?;
         }
         Ok(())
@@ -420,7 +423,7 @@ impl Server {
     /// The ends of the log of the server's start and of its newest log, as far as they can be found.
     fn log_tails(&self) -> Vec<String> {
         let data_dir = &self.postgres.data_dir;
-        let read = self.owner.act(|| {
+        let read = self.owner.run_as(|| {
             // "stderr log/postgresql-Fri.log", written by the logging collector.
             let current = fs::read_to_string(data_dir.join("current_logfiles")).unwrap_or_default();
             let stderr = current
@@ -435,7 +438,7 @@ impl Server {
             let files = [Some(start), stderr.map(str::to_owned)];
             let texts = files.into_iter().flatten().filter_map(|file| {
                 let bytes = fs::read(data_dir.join(file)).ok()?;
-                Some(tail(&String::from_utf8_lossy(&bytes)))
+                Some(output_tail(&String::from_utf8_lossy(&bytes)))
             });
             texts.filter(|text| !text.is_empty()).collect::<Vec<_>>()
         });
@@ -454,7 +457,10 @@ impl Server {
 
     fn describe(&self, column: usize) -> Result<BTreeMap<String, String>, ServerError> {
         // Needs no cluster, unlike `postgres -C`, and so works before there is one.
-        let printed = run(self.program("postgres").arg("--describe-config"), ASK_MAX)?;
+        let printed = run_to_end(
+            self.program("postgres").arg("--describe-config"),
+            REQUEST_TIME_MAX,
+        )?;
         let parameter = |line: &str| {
             let mut fields = line.split('\t').map(str::to_owned);
             Some((fields.next()?, fields.nth(column - 1)?))
@@ -468,7 +474,10 @@ impl Server {
         if beside.exists() {
             return Ok(true);
         }
-        let printed = run(self.program("pg_config").arg("--pkglibdir"), ASK_MAX)?;
+        let printed = run_to_end(
+            self.program("pg_config").arg("--pkglibdir"),
+            REQUEST_TIME_MAX,
+        )?;
         Ok(Path::new(printed.trim()).join("pglogical.so").exists())
     }
 }

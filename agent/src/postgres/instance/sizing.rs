@@ -3,7 +3,7 @@
 //! The values go into postgresql.conf, where `initdb` has put its own. So every other way to set a parameter overrides them.
 
 use super::conf::{self, Files};
-use super::gate::replace;
+use super::gate::replace_if_changed;
 use super::owner::Owner;
 use super::provision::{ProvisionError, wal_disk};
 use crate::config::Settings;
@@ -49,7 +49,7 @@ pub fn server_memory(settings: &Settings) -> u64 {
 }
 
 /// What the server in `data_dir` may use.
-pub fn resources(data_dir: &Path) -> Result<Resources, ProvisionError> {
+pub fn machine_resources(data_dir: &Path) -> Result<Resources, ProvisionError> {
     Ok(Resources {
         memory_bytes: own_memory(),
         processors: std::thread::available_parallelism().map_or(1, NonZero::get) as u64,
@@ -63,7 +63,7 @@ pub(super) fn size_new_server(
     owner: &Owner,
 ) -> Result<Option<String>, ProvisionError> {
     let postgres = &settings.postgres;
-    owner.act(|| {
+    owner.run_as(|| {
         if !is_unused(&postgres.data_dir.join("base"), 1) {
             return Ok(None);
         }
@@ -73,10 +73,10 @@ pub(super) fn size_new_server(
             [only] => only.file == main && only.value == it.stock && BY_INITDB.contains(&it.name),
             _ => false,
         };
-        let wanted: Vec<SizedParameter> = sized_parameters(resources(&postgres.data_dir)?).into_iter().filter(is_stock).collect();
+        let wanted: Vec<SizedParameter> = sized_parameters(machine_resources(&postgres.data_dir)?).into_iter().filter(is_stock).collect();
         let before = durable::read(&main)?.unwrap_or_default();
         let after = wanted.iter().fold(before.clone(), |text, it| with_value(&text, it));
-        let is_changed = replace(&main, &before, &after)?;
+        let is_changed = replace_if_changed(&main, &before, &after)?;
         Ok(is_changed.then(|| format!("sized the new server for this machine in {}", main.display())))
     })?
 }
@@ -99,7 +99,7 @@ fn is_unused(directory: &Path, depth: u32) -> bool {
 fn with_value(text: &[u8], parameter: &SizedParameter) -> Vec<u8> {
     let mut lines: Vec<&[u8]> = text.split_inclusive(|byte| *byte == b'\n').collect();
     let sets = |line: &[u8]| {
-        conf::parse(&String::from_utf8_lossy(line))
+        conf::parse_assignments(&String::from_utf8_lossy(line))
             .iter()
             .any(|it| it.1 == parameter.name)
     };
@@ -107,7 +107,7 @@ fn with_value(text: &[u8], parameter: &SizedParameter) -> Vec<u8> {
         line.strip_prefix(b"#")
             .is_some_and(|it| it.starts_with(parameter.name.as_bytes()) && sets(it))
     };
-    let place = lines
+    let index = lines
         .iter()
         .position(|line| sets(line))
         .or_else(|| lines.iter().position(is_sample));
@@ -115,7 +115,7 @@ fn with_value(text: &[u8], parameter: &SizedParameter) -> Vec<u8> {
         "{} = {}\t\t# sized for this machine by pgaa-agent\n",
         parameter.name, parameter.value
     );
-    let replaced = place.map_or(0..0, |at| at..at + 1);
+    let replaced = index.map_or(0..0, |at| at..at + 1);
     lines.splice(replaced, [line.as_bytes()]);
     lines.concat()
 }

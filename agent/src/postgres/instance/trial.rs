@@ -4,7 +4,7 @@
 //! memory or opens a socket. It needs a data directory to lock, and gets a stand-in.
 
 use super::conf;
-use super::owner::{ChildError, Owner, run};
+use super::owner::{ChildError, Owner, run_to_end};
 use super::provision::ProvisionError;
 use super::server::ServerError;
 use super::sizing::server_memory;
@@ -36,7 +36,7 @@ impl<'a> Trial<'a> {
     pub fn new(settings: &'a Settings) -> Result<Trial<'a>, ProvisionError> {
         let owner = Owner::of(&settings.postgres.data_dir)?;
         let directory = owner
-            .act(|| stand_in(&settings.postgres.data_dir))?
+            .run_as(|| stand_in(&settings.postgres.data_dir))?
             .map_err(ProvisionError::Trial)?;
         Ok(Trial {
             settings,
@@ -51,11 +51,11 @@ impl<'a> Trial<'a> {
         let name = "postgresql.auto.conf";
         let link = self.directory.path().join(name);
         self.owner
-            .act(|| symlink(postgres.data_dir.join(name), &link))?
+            .run_as(|| symlink(postgres.data_dir.join(name), &link))?
             .map_err(ProvisionError::Trial)?;
         let objection = self.start(&postgres.config_dir.join("postgresql.conf"));
         self.owner
-            .act(|| fs::remove_file(&link))?
+            .run_as(|| fs::remove_file(&link))?
             .map_err(ProvisionError::Trial)?;
         objection
     }
@@ -104,7 +104,7 @@ impl<'a> Trial<'a> {
     fn write(&self, parameters: &Parameters) -> Result<PathBuf, ProvisionError> {
         let file = self.directory.path().join("trial.conf");
         self.owner
-            .act(|| fs::write(&file, conf::lines(parameters)))?
+            .run_as(|| fs::write(&file, conf::render_lines(parameters)))?
             .map_err(ProvisionError::Trial)?;
         Ok(file)
     }
@@ -161,7 +161,7 @@ impl<'a> Trial<'a> {
         command.arg(format!("--config_file={}", file.display()));
         command.arg(format!("--data_directory={}", directory.display()));
         command.args(["--log_line_prefix=", "--log_error_verbosity=default"]);
-        match run(&mut command, TIME_MAX) {
+        match run_to_end(&mut command, TIME_MAX) {
             Ok(printed) => Ok(Ok(printed)),
             Err(ChildError::Failed {
                 code: Some(1),
@@ -175,7 +175,7 @@ impl<'a> Trial<'a> {
     /// In one line, without the stand-in's name.
     fn messages(&self, printed: &str, is_wanted: impl Fn(&str) -> bool) -> String {
         let own = self.directory.path().to_string_lossy();
-        let place = format!(" in file \"{own}/trial.conf\"");
+        let address = format!(" in file \"{own}/trial.conf\"");
         let is_news = |line: &&str| {
             is_wanted(line)
                 && !["contains errors", "skipping missing"]
@@ -184,7 +184,7 @@ impl<'a> Trial<'a> {
         };
         let message = |line: &str| {
             let text = line.split_once(":  ").map_or(line, |(_, text)| text);
-            let text = text.split_once(&place).map_or(text, |(text, _)| text);
+            let text = text.split_once(&address).map_or(text, |(text, _)| text);
             text.trim_end_matches('.')
                 .replace(&*own, &self.settings.postgres.data_dir.to_string_lossy())
         };

@@ -3,7 +3,7 @@
 //!
 //! Reads the other server, and changes nothing there. Must not know whether that is in a mesh.
 
-use super::owner::{ChildError, Owner, run};
+use super::owner::{ChildError, Owner, run_to_end};
 use crate::config::newest_installed;
 use crate::postgres::client::pinned::{self, VIEWS_TOO};
 use anyhow::{Context, anyhow, bail};
@@ -75,13 +75,13 @@ pub fn try_structure(source: &str) -> anyhow::Result<Trial> {
         bail!("no PostgreSQL server is installed here: apt install postgresql-{to}");
     }
     let server = TrialServer::prepare(programs)?;
-    let said = server.ask(source, include_str!("sql/upgrade_facts.sql"));
-    let said = said.context("the server that is to be upgraded can't be asked")?;
+    let said = server.run_script(source, include_str!("sql/upgrade_facts.sql"));
+    let text = said.context("the server that is to be upgraded can't be asked")?;
     let facts: SourceFacts =
-        serde_json::from_str(&said).with_context(|| format!("it said {said:?}"))?;
+        serde_json::from_str(&text).with_context(|| format!("it said {text:?}"))?;
     let structure = server.path("structure");
     server.dump(source, &structure)?;
-    let mut problems = server.create(&facts, &said)?;
+    let mut problems = server.create(&facts, &text)?;
     problems.extend(server.restore(&structure)?);
     Ok(Trial {
         schema_version: 1,
@@ -112,7 +112,7 @@ impl TrialServer {
     fn program(&self, name: &str) -> Command {
         let mut command = self.owner.command(&self.programs.join(name));
         command.env("LC_ALL", "C").env("PGCONNECT_TIMEOUT", "10");
-        pinned::environment(&mut command, &[VIEWS_TOO]);
+        pinned::set_environment(&mut command, &[VIEWS_TOO]);
         // The usual way to keep a password out of the command line.
         if let Some(password) = std::env::var_os("PGPASSWORD") {
             command.env("PGPASSWORD", password);
@@ -120,15 +120,15 @@ impl TrialServer {
         command
     }
 
-    fn ask(&self, conninfo: &str, script: &str) -> anyhow::Result<String> {
+    fn run_script(&self, conninfo: &str, script: &str) -> anyhow::Result<String> {
         let file = self.path("script.sql");
-        self.owner.act(|| fs::write(&file, script))??;
+        self.owner.run_as(|| fs::write(&file, script))??;
         let mut command = self.program("psql");
         command.args(["--no-psqlrc", "--quiet", "--tuples-only", "--no-align"]);
         command.args(["--no-password", "--set=ON_ERROR_STOP=1"]);
         command.args(["--dbname", conninfo, "--file"]).arg(&file);
-        Ok(run(&mut command, ANSWER_MAX)
-            .map_err(in_its_words)?
+        Ok(run_to_end(&mut command, ANSWER_MAX)
+            .map_err(prefer_program_output)?
             .trim()
             .to_owned())
     }
@@ -143,14 +143,14 @@ impl TrialServer {
             "--file",
         ]);
         command.arg(to).args(["--dbname", source]);
-        run(&mut command, DUMP_MAX)
-            .map_err(in_its_words)
+        run_to_end(&mut command, DUMP_MAX)
+            .map_err(prefer_program_output)
             .context("the structure can't be read")?;
         Ok(())
     }
 
     /// Creates the cluster, starts it, and gives it what the structure depends on.
-    fn create(&self, facts: &SourceFacts, said: &str) -> anyhow::Result<Vec<TrialProblem>> {
+    fn create(&self, facts: &SourceFacts, text: &str) -> anyhow::Result<Vec<TrialProblem>> {
         let data = self.path("data");
         let mut command = self.program("initdb");
         command.args([
@@ -162,9 +162,9 @@ impl TrialServer {
         command
             .args(["--encoding", &facts.encoding, "--pgdata"])
             .arg(&data);
-        run(&mut command, SERVER_MAX)?;
+        run_to_end(&mut command, SERVER_MAX)?;
         self.owner
-            .act(|| fs::write(data.join("facts.json"), said))??;
+            .run_as(|| fs::write(data.join("facts.json"), text))??;
         let socket = self.directory.path().display();
         let mut command = self.program("pg_ctl");
         command
@@ -174,8 +174,8 @@ impl TrialServer {
         command.arg(format!(
             "-k {socket} -c listen_addresses= -c fsync=off -c port=5432"
         ));
-        run(&mut command, SERVER_MAX)?;
-        let missing = self.ask(
+        run_to_end(&mut command, SERVER_MAX)?;
+        let missing = self.run_script(
             &self.conninfo("postgres"),
             include_str!("sql/upgrade_trial.sql"),
         )?;
@@ -183,12 +183,12 @@ impl TrialServer {
         let mut command = self.program("createdb");
         command.args(["--host"]).arg(self.directory.path());
         command.args(["--username=postgres", "--template=template0", "trial"]);
-        if let Err(error) = run(command.args(["--locale", &facts.locale]), SERVER_MAX) {
+        if let Err(error) = run_to_end(command.args(["--locale", &facts.locale]), SERVER_MAX) {
             problems.push(TrialProblem {
                 object: format!("locale of {}", facts.database),
                 reason: format!("{} is not installed here ({error})", facts.locale),
             });
-            self.ask(
+            self.run_script(
                 &self.conninfo("postgres"),
                 "CREATE DATABASE trial TEMPLATE template0",
             )?;
@@ -205,7 +205,7 @@ impl TrialServer {
 
     /// Restores the structure, and returns what the server refused.
     fn restore(&self, structure: &Path) -> anyhow::Result<Vec<TrialProblem>> {
-        let listed = run(
+        let listed = run_to_end(
             self.program("pg_restore").arg("--list").arg(structure),
             ANSWER_MAX,
         )?;
@@ -216,7 +216,8 @@ impl TrialServer {
         };
         let wanted: Vec<&str> = listed.lines().filter(|line| !ours(line)).collect();
         let list = self.path("list");
-        self.owner.act(|| fs::write(&list, wanted.join("\n")))??;
+        self.owner
+            .run_as(|| fs::write(&list, wanted.join("\n")))??;
         let mut report: File = tempfile::tempfile()?;
         let mut command = self.program("pg_restore");
         command
@@ -233,7 +234,7 @@ impl TrialServer {
         report.rewind()?;
         let mut text = Vec::new();
         report.take(REPORT_MAX).read_to_end(&mut text)?;
-        Ok(reported(&String::from_utf8_lossy(&text)))
+        Ok(reported_problems(&String::from_utf8_lossy(&text)))
     }
 }
 
@@ -244,12 +245,12 @@ impl Drop for TrialServer {
             .args(["stop", "--mode=immediate", "--silent", "--pgdata"])
             .arg(self.path("data"));
         // There may be none.
-        let _ = run(&mut command, SERVER_MAX);
+        let _ = run_to_end(&mut command, SERVER_MAX);
     }
 }
 
 /// What a program has printed says more than its long command line.
-fn in_its_words(error: ChildError) -> anyhow::Error {
+fn prefer_program_output(error: ChildError) -> anyhow::Error {
     if let ChildError::Failed { output, .. } = &error
         && !output.is_empty()
     {
@@ -259,7 +260,7 @@ fn in_its_words(error: ChildError) -> anyhow::Error {
 }
 
 /// The problems in a report of pg_restore, each with the first line of its statement.
-fn reported(report: &str) -> Vec<TrialProblem> {
+fn reported_problems(report: &str) -> Vec<TrialProblem> {
     let mut problems: Vec<TrialProblem> = Vec::new();
     for line in report.lines() {
         if let Some((_, statement)) = line.split_once("Command was: ") {
@@ -307,6 +308,6 @@ mod tests {
                 "type \"public.geometry\" does not exist",
             ),
         ];
-        assert_eq!(reported(report), expected);
+        assert_eq!(reported_problems(report), expected);
     }
 }

@@ -9,7 +9,7 @@
 mod rules;
 mod tokens;
 
-use rules::findings;
+use rules::find_violations;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -192,12 +192,12 @@ const UNPINNED: &[(&str, &str)] = &[
 ];
 
 /// The files below `directory` that end so.
-fn files(directory: &Path, ending: &str) -> Vec<PathBuf> {
+fn files_below(directory: &Path, ending: &str) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for entry in fs::read_dir(directory).unwrap() {
         let path = entry.unwrap().path();
         if path.is_dir() {
-            found.extend(files(&path, ending));
+            found.extend(files_below(&path, ending));
         } else if path.to_str().unwrap().ends_with(ending) {
             found.push(path);
         }
@@ -206,12 +206,12 @@ fn files(directory: &Path, ending: &str) -> Vec<PathBuf> {
     found
 }
 
-fn source() -> PathBuf {
+fn source_root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("src")
 }
 
 /// The strings of a Rust source that are SQL.
-fn statements(code: &str) -> Vec<String> {
+fn sql_statements(code: &str) -> Vec<String> {
     let verbs = [
         "ALTER ",
         "ANALYZE",
@@ -237,9 +237,9 @@ fn statements(code: &str) -> Vec<String> {
 }
 
 /// The sources that users get: path below `src`, and text without tests.
-fn sources() -> Vec<(String, String)> {
-    let root = source();
-    let paths = files(&root, ".rs").into_iter();
+fn production_sources() -> Vec<(String, String)> {
+    let root = source_root();
+    let paths = files_below(&root, ".rs").into_iter();
     let named = paths.map(|path| {
         let name = path
             .strip_prefix(&root)
@@ -263,10 +263,10 @@ fn sources() -> Vec<(String, String)> {
 fn no_statement_runs_code_of_an_ordinary_role() {
     let mut found = Vec::new();
     let mut add = |name: &str, sql: &str| {
-        let lines = findings(sql).into_iter();
+        let lines = find_violations(sql).into_iter();
         found.extend(lines.map(|what| (name.to_owned(), what)));
     };
-    for file in files(&source().join("postgres"), ".sql") {
+    for file in files_below(&source_root().join("postgres"), ".sql") {
         let name = file.file_name().unwrap().to_str().unwrap();
         // The functions of these frozen migrations are replaced before anybody can call them.
         if ("0001".."0022").contains(&name) {
@@ -274,8 +274,8 @@ fn no_statement_runs_code_of_an_ordinary_role() {
         }
         add(name, &fs::read_to_string(&file).unwrap());
     }
-    for (name, code) in sources() {
-        for text in statements(&code) {
+    for (name, code) in production_sources() {
+        for text in sql_statements(&code) {
             add(&name, &text);
         }
     }
@@ -296,7 +296,7 @@ fn no_statement_runs_code_of_an_ordinary_role() {
 
 #[test]
 fn every_connection_has_the_pinned_settings() {
-    let unpinned = sources().into_iter().filter(|(name, code)| {
+    let unpinned = production_sources().into_iter().filter(|(name, code)| {
         CONNECTING.iter().any(|how| code.contains(how))
             && !code.contains("pinned::")
             && !code.contains("purpose.options()")
@@ -337,8 +337,8 @@ fn a_bad_statement_is_found() {
             "calls to_jsonb, which runs casts",
         ),
     ] {
-        assert_eq!(findings(sql), [what], "{sql}");
+        assert_eq!(find_violations(sql), [what], "{sql}");
     }
     let fine = "WITH w(a) AS (SELECT 1::int8) SELECT coalesce(w.a, 0) FROM w -- not now()";
-    assert_eq!(findings(fine), Vec::<String>::new());
+    assert_eq!(find_violations(fine), Vec::<String>::new());
 }

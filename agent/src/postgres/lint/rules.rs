@@ -1,6 +1,6 @@
 //! What may stand in a statement of the agent.
 
-use super::tokens::{Piece, Token, tokens};
+use super::tokens::{Lexeme, Token, scan_tokens};
 use std::collections::BTreeSet;
 
 /// Schemas in which only a superuser defines anything.
@@ -76,66 +76,67 @@ const CASTING: &[&str] = &[
 ];
 
 /// What breaks the rules, in order.
-pub(super) fn findings(sql: &str) -> Vec<String> {
-    let pieces = tokens(sql);
+pub(super) fn find_violations(sql: &str) -> Vec<String> {
+    let lexemes = scan_tokens(sql);
     // What columns.sql begins, other files go on with.
     let mut known = BTreeSet::from(["coded", "columns", "dumped"].map(str::to_owned));
-    name_queries(&pieces, &mut known);
+    name_queries(&lexemes, &mut known);
     let mut found = Vec::new();
-    read(&pieces, &known, false, &mut found);
+    check_tokens(&lexemes, &known, false, &mut found);
     found
 }
 
-fn token(pieces: &[Piece], at: usize) -> Option<&Token> {
-    pieces.get(at).map(|piece| &piece.token)
+fn token_at(lexemes: &[Lexeme], at: usize) -> Option<&Token> {
+    lexemes.get(at).map(|item| &item.token)
 }
 
-fn before(pieces: &[Piece], at: usize, by: usize) -> Option<&Token> {
-    at.checked_sub(by).and_then(|at| token(pieces, at))
+fn token_before(lexemes: &[Lexeme], at: usize, by: usize) -> Option<&Token> {
+    at.checked_sub(by).and_then(|at| token_at(lexemes, at))
 }
 
-fn is(found: Option<&Token>, words: &[&str]) -> bool {
+fn is_word(found: Option<&Token>, words: &[&str]) -> bool {
     matches!(found, Some(Token::Word(word)) if words.iter().any(|w| w.eq_ignore_ascii_case(word)))
 }
 
 /// Is it the sign?
-fn sign(found: Option<&Token>, wanted: char) -> bool {
+fn is_sign(found: Option<&Token>, wanted: char) -> bool {
     matches!(found, Some(Token::Sign(c)) if *c == wanted)
 }
 
 /// Behind the parenthesis that closes the one at `at`.
-fn behind(pieces: &[Piece], at: usize) -> usize {
+fn after_parenthesis(lexemes: &[Lexeme], at: usize) -> usize {
     let mut depth = 0;
-    for (place, piece) in pieces.iter().enumerate().skip(at) {
-        match piece.token {
+    for (index, item) in lexemes.iter().enumerate().skip(at) {
+        match item.token {
             Token::Sign('(') => depth += 1,
             Token::Sign(')') => depth -= 1,
             Token::Word(_) | Token::Text(_) | Token::Blank(_) | Token::Cast | Token::Sign(_) => {}
         }
         if depth == 0 {
-            return place + 1;
+            return index + 1;
         }
     }
-    pieces.len()
+    lexemes.len()
 }
 
 /// The names that WITH gives to queries, also in texts, and the variables of PL/pgSQL.
-fn name_queries(pieces: &[Piece], known: &mut BTreeSet<String>) {
-    for (at, piece) in pieces.iter().enumerate() {
-        match &piece.token {
-            Token::Text(text) => name_queries(&tokens(text), known),
+fn name_queries(lexemes: &[Lexeme], known: &mut BTreeSet<String>) {
+    for (at, item) in lexemes.iter().enumerate() {
+        match &item.token {
+            Token::Text(text) => name_queries(&scan_tokens(text), known),
             Token::Word(word) => {
-                let next = match sign(token(pieces, at + 1), '(') {
-                    true => behind(pieces, at + 1),
+                let next = match is_sign(token_at(lexemes, at + 1), '(') {
+                    true => after_parenthesis(lexemes, at + 1),
                     false => at + 1,
                 };
-                let query = is(token(pieces, next), &["as"])
-                    && (sign(token(pieces, next + 1), '(')
-                        || is(token(pieces, next + 1), &["materialized", "not"]));
-                let declares =
-                    is(before(pieces, at, 1), &["declare"]) || sign(before(pieces, at, 1), ';');
-                let next = token(pieces, at + 1);
-                let variable = declares && (is(next, TYPES) || is(next, &["record", "pgaa"]));
+                let query = is_word(token_at(lexemes, next), &["as"])
+                    && (is_sign(token_at(lexemes, next + 1), '(')
+                        || is_word(token_at(lexemes, next + 1), &["materialized", "not"]));
+                let declares = is_word(token_before(lexemes, at, 1), &["declare"])
+                    || is_sign(token_before(lexemes, at, 1), ';');
+                let next = token_at(lexemes, at + 1);
+                let variable =
+                    declares && (is_word(next, TYPES) || is_word(next, &["record", "pgaa"]));
                 if query || variable {
                     known.insert(word.clone());
                 }
@@ -146,18 +147,22 @@ fn name_queries(pieces: &[Piece], known: &mut BTreeSet<String>) {
 }
 
 /// `written`: the text is a part of a query that the server writes, for tables of users.
-fn read(pieces: &[Piece], known: &BTreeSet<String>, written: bool, found: &mut Vec<String>) {
-    for (at, piece) in pieces.iter().enumerate() {
-        let what = match &piece.token {
-            Token::Text(_) if is_prose(pieces, at) => None,
+fn check_tokens(
+    lexemes: &[Lexeme],
+    known: &BTreeSet<String>,
+    written: bool,
+    found: &mut Vec<String>,
+) {
+    for (at, item) in lexemes.iter().enumerate() {
+        let what = match &item.token {
+            Token::Text(_) if is_prose(lexemes, at) => None,
             Token::Text(text) => {
-                read(&tokens(text), known, true, found);
+                check_tokens(&scan_tokens(text), known, true, found);
                 None
             }
-            Token::Cast => cast(pieces, at, written),
-            Token::Word(word) => {
-                call(pieces, at, word, written).or_else(|| relation(pieces, at, word, known))
-            }
+            Token::Cast => check_cast(lexemes, at, written),
+            Token::Word(word) => check_call(lexemes, at, word, written)
+                .or_else(|| check_relation(lexemes, at, word, known)),
             Token::Blank(_) | Token::Sign(_) => None,
         };
         found.extend(what);
@@ -165,70 +170,79 @@ fn read(pieces: &[Piece], known: &BTreeSet<String>, written: bool, found: &mut V
 }
 
 /// A pattern or a comment.
-fn is_prose(pieces: &[Piece], at: usize) -> bool {
-    sign(before(pieces, at, 1), '~') || is(before(pieces, at, 1), &["is"])
+fn is_prose(lexemes: &[Lexeme], at: usize) -> bool {
+    is_sign(token_before(lexemes, at, 1), '~') || is_word(token_before(lexemes, at, 1), &["is"])
 }
 
 /// A cast between types of which one may be a user's.
-fn cast(pieces: &[Piece], at: usize, written: bool) -> Option<String> {
-    let source = match before(pieces, at, 1) {
-        Some(Token::Sign(')')) => before(pieces, at, 2),
+fn check_cast(lexemes: &[Lexeme], at: usize, written: bool) -> Option<String> {
+    let source = match token_before(lexemes, at, 1) {
+        Some(Token::Sign(')')) => token_before(lexemes, at, 2),
         other => other,
     };
     if let Some(Token::Blank('s' | 'I')) = source {
         return Some("casts a value of any type".to_owned());
     }
-    if let (Some(Token::Word(word)), true, false) = (source, written, is(source, PLAIN)) {
+    if let (Some(Token::Word(word)), true, false) = (source, written, is_word(source, PLAIN)) {
         return Some(format!("casts {word}, which may be of any type"));
     }
-    let mut target = token(pieces, at + 1);
-    if is(target, &["pg_catalog"]) {
-        target = token(pieces, at + 3);
+    let mut target = token_at(lexemes, at + 1);
+    if is_word(target, &["pg_catalog"]) {
+        target = token_at(lexemes, at + 3);
     }
     match target {
-        found if is(found, TYPES) => None,
+        found if is_word(found, TYPES) => None,
         Some(Token::Word(word)) => Some(format!("casts to {word}")),
         Some(_) | None => Some("casts to any type".to_owned()),
     }
 }
 
-fn call(pieces: &[Piece], at: usize, word: &str, written: bool) -> Option<String> {
-    let opens = pieces.get(at + 1)?;
+fn check_call(lexemes: &[Lexeme], at: usize, word: &str, written: bool) -> Option<String> {
+    let opens = lexemes.get(at + 1)?;
     if opens.token != Token::Sign('(') || !opens.close {
         return None;
     }
     if word.eq_ignore_ascii_case("operator") {
-        let named = is(token(pieces, at + 2), SCHEMAS);
+        let named = is_word(token_at(lexemes, at + 2), SCHEMAS);
         return (!named).then(|| "names an operator without its schema".to_owned());
     }
     if written && CASTING.contains(&word) {
         return Some(format!("calls {word}, which runs casts"));
     }
-    if sign(before(pieces, at, 1), '.') {
-        let schema = before(pieces, at, 2);
-        return (!is(schema, SCHEMAS)).then(|| format!("calls {word} of a user's schema"));
+    if is_sign(token_before(lexemes, at, 1), '.') {
+        let schema = token_before(lexemes, at, 2);
+        return (!is_word(schema, SCHEMAS)).then(|| format!("calls {word} of a user's schema"));
     }
-    let lists_columns = is(before(pieces, at, 1), &["as"])
-        || (is(token(pieces, behind(pieces, at + 1)), &["as"]) && is_query(pieces, at));
-    let is_type = before(pieces, at, 1) == Some(&Token::Cast);
-    let fine = lists_columns || is_type || is(Some(&Token::Word(word.to_owned())), GRAMMAR);
+    let lists_columns = is_word(token_before(lexemes, at, 1), &["as"])
+        || (is_word(
+            token_at(lexemes, after_parenthesis(lexemes, at + 1)),
+            &["as"],
+        ) && is_query(lexemes, at));
+    let is_type = token_before(lexemes, at, 1) == Some(&Token::Cast);
+    let fine = lists_columns || is_type || is_word(Some(&Token::Word(word.to_owned())), GRAMMAR);
     (!fine).then(|| format!("calls {word} without its schema"))
 }
 
 /// Does WITH give a name here?
-fn is_query(pieces: &[Piece], at: usize) -> bool {
-    sign(before(pieces, at, 1), ',') || is(before(pieces, at, 1), &["with", "recursive"])
+fn is_query(lexemes: &[Lexeme], at: usize) -> bool {
+    is_sign(token_before(lexemes, at, 1), ',')
+        || is_word(token_before(lexemes, at, 1), &["with", "recursive"])
 }
 
 /// A table that is named without its schema, or lies in a user's.
-fn relation(pieces: &[Piece], at: usize, word: &str, known: &BTreeSet<String>) -> Option<String> {
+fn check_relation(
+    lexemes: &[Lexeme],
+    at: usize,
+    word: &str,
+    known: &BTreeSet<String>,
+) -> Option<String> {
     let leads = [
         "from", "join", "into", "update", "using", "only", "truncate",
     ];
-    if !is(before(pieces, at, 1), &leads)
-        || before(pieces, at, 2) == Some(&Token::Word("epoch".to_owned()))
+    if !is_word(token_before(lexemes, at, 1), &leads)
+        || token_before(lexemes, at, 2) == Some(&Token::Word("epoch".to_owned()))
         // IS DISTINCT FROM, IS NOT DISTINCT FROM
-        || is(before(pieces, at, 2), &["distinct"]) && is(before(pieces, at, 3), &["is", "not"])
+        || is_word(token_before(lexemes, at, 2), &["distinct"]) && is_word(token_before(lexemes, at, 3), &["is", "not"])
     {
         return None;
     }
@@ -245,15 +259,18 @@ fn relation(pieces: &[Piece], at: usize, word: &str, known: &BTreeSet<String>) -
         "stdin",
         "exclusive",
     ];
-    if is(Some(&Token::Word(word.to_owned())), &follows) || known.contains(word) {
+    if is_word(Some(&Token::Word(word.to_owned())), &follows) || known.contains(word) {
         return None;
     }
-    let (next, is_value) = (token(pieces, at + 1), is(before(pieces, at, 1), &["using"]));
-    match sign(next, '.') {
+    let (next, is_value) = (
+        token_at(lexemes, at + 1),
+        is_word(token_before(lexemes, at, 1), &["using"]),
+    );
+    match is_sign(next, '.') {
         true if SCHEMAS.contains(&word) => None,
         true => Some(format!("reads or writes in the schema {word}")),
         // EXECUTE and RAISE have a USING of their own.
-        false if is_value && !is(next, &["as"]) => None,
+        false if is_value && !is_word(next, &["as"]) => None,
         false => Some(format!("names {word} without its schema")),
     }
 }

@@ -17,15 +17,15 @@ pub(super) enum Token {
 
 /// A token, and whether it follows the one before without a space.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Piece {
+pub(super) struct Lexeme {
     pub(super) token: Token,
     pub(super) close: bool,
 }
 
 /// The tokens of a statement, or of a part of one.
-pub(super) fn tokens(sql: &str) -> Vec<Piece> {
+pub(super) fn scan_tokens(sql: &str) -> Vec<Lexeme> {
     let chars: Vec<char> = sql.chars().collect();
-    let mut pieces: Vec<Piece> = Vec::new();
+    let mut lexemes: Vec<Lexeme> = Vec::new();
     let (mut at, mut close) = (0, false);
     while let Some(&c) = chars.get(at) {
         let next = chars.get(at + 1).copied();
@@ -40,27 +40,27 @@ pub(super) fn tokens(sql: &str) -> Vec<Piece> {
                 close = false;
                 continue;
             }
-            ('\'', _) => text(&chars[at..], '\''),
-            ('"', _) => match text(&chars[at..], '"') {
+            ('\'', _) => scan_quoted(&chars[at..], '\''),
+            ('"', _) => match scan_quoted(&chars[at..], '"') {
                 (Token::Text(name), length) => (Token::Word(name), length),
                 other => other,
             },
-            ('%', _) => blank(&chars[at..]),
+            ('%', _) => scan_placeholder(&chars[at..]),
             (':', Some(':')) => (Token::Cast, 2),
-            (c, _) if c.is_alphabetic() || c == '_' => word(&chars[at..]),
+            (c, _) if c.is_alphabetic() || c == '_' => scan_word(&chars[at..]),
             (c, _) => (Token::Sign(c), 1),
         };
-        match (pieces.last_mut().map(|last| &mut last.token), token) {
+        match (lexemes.last_mut().map(|last| &mut last.token), token) {
             (Some(Token::Text(before)), Token::Text(more)) => before.push_str(&more),
-            (_, token) => pieces.push(Piece { token, close }),
+            (_, token) => lexemes.push(Lexeme { token, close }),
         }
         at += length;
         close = true;
     }
-    pieces
+    lexemes
 }
 
-fn word(chars: &[char]) -> (Token, usize) {
+fn scan_word(chars: &[char]) -> (Token, usize) {
     let part = |c: &&char| c.is_alphanumeric() || **c == '_';
     let word: String = chars.iter().take_while(part).collect();
     let length = word.chars().count();
@@ -68,7 +68,7 @@ fn word(chars: &[char]) -> (Token, usize) {
 }
 
 /// What stands between two quotes; a doubled one stands for itself.
-fn text(chars: &[char], quote: char) -> (Token, usize) {
+fn scan_quoted(chars: &[char], quote: char) -> (Token, usize) {
     let (mut text, mut at) = (String::new(), 1);
     while let Some(&c) = chars.get(at) {
         at += 1;
@@ -84,16 +84,16 @@ fn text(chars: &[char], quote: char) -> (Token, usize) {
 }
 
 /// `%s`, `%I`, `%1$s`; within a text that is formatted twice `%%s`.
-fn blank(chars: &[char]) -> (Token, usize) {
+fn scan_placeholder(chars: &[char]) -> (Token, usize) {
     let signs = chars.iter().take_while(|c| **c == '%').count();
     let rest = &chars[signs..];
     let digits = rest.iter().take_while(|c| c.is_ascii_digit()).count();
-    let place = match rest.get(digits) {
+    let index = match rest.get(digits) {
         Some('$') if digits > 0 => digits + 1,
         _ => 0,
     };
-    match rest.get(place) {
-        Some(&c @ ('s' | 'I' | 'L')) => (Token::Blank(c), signs + place + 1),
+    match rest.get(index) {
+        Some(&c @ ('s' | 'I' | 'L')) => (Token::Blank(c), signs + index + 1),
         _ => (Token::Sign('%'), signs),
     }
 }

@@ -66,7 +66,7 @@ impl Replication {
         let found = self
             .pool
             .pooled(Purpose::Change)
-            .maybe(&sql!("commit_release"), &[&commit.pid, &end_session])
+            .optional_row(&sql!("commit_release"), &[&commit.pid, &end_session])
             .await?;
         Ok(found.is_some())
     }

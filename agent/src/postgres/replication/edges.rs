@@ -59,7 +59,7 @@ pub struct RetiredOrigin {
     pub name: String,
 }
 
-fn lsn(position: PgLsn) -> Lsn {
+fn to_lsn(position: PgLsn) -> Lsn {
     Lsn(position.into())
 }
 
@@ -75,7 +75,7 @@ impl Replication {
             node,
             DataEpoch(column(lock.name, &session.row(&lock, &[]).await?, 0)?),
         );
-        match session.maybe(&find, &[]).await? {
+        match session.optional_row(&find, &[]).await? {
             None => {
                 session.row(&sql!("node_create"), &[&name, &dsn]).await?;
             }
@@ -125,7 +125,7 @@ impl Replication {
     pub async fn create_slot(&self, name: &str) -> Result<Slot, SqlError> {
         let session = self.pool.take(Purpose::Long).await?;
         let find = sql!(shared "slot_find");
-        let slot = if let Some(row) = session.maybe(&find, &[&name]).await? {
+        let slot = if let Some(row) = session.optional_row(&find, &[&name]).await? {
             let plugin: String = column(find.name, &row, 0)?;
             let database: String = column(find.name, &row, 1)?;
             let status: String = column(find.name, &row, 4)?;
@@ -139,14 +139,14 @@ impl Replication {
                 });
             }
             Slot {
-                position: lsn(column(find.name, &row, 2)?),
+                position: to_lsn(column(find.name, &row, 2)?),
                 existed: true,
             }
         } else {
             let create = sql!("slot_create");
             let row = session.row(&create, &[&name]).await?;
             Slot {
-                position: lsn(column(create.name, &row, 0)?),
+                position: to_lsn(column(create.name, &row, 0)?),
                 existed: false,
             }
         };
@@ -176,7 +176,7 @@ impl Replication {
         let ended = self
             .pool
             .pooled(Purpose::Change)
-            .maybe(&sql!("sender_end"), &[&slot])
+            .optional_row(&sql!("sender_end"), &[&slot])
             .await?
             .is_some();
         Ok(ended)
@@ -198,7 +198,7 @@ impl Replication {
         session.begin().await?;
         let subscription = match find_subscription(&session, name).await? {
             Some(found) => found,
-            None => subscribe(&session, name, provider, dsn, forward).await?,
+            None => create_subscription(&session, name, provider, dsn, forward).await?,
         };
         session.commit().await?;
         self.pool.give_back(session);
@@ -214,7 +214,8 @@ impl Replication {
                 .rows(&sql!(shared "server_adopt"), &[&true])
                 .await?;
         }
-        self.each(sql!(shared "subscription_enable"), names).await
+        self.run_for_each(sql!(shared "subscription_enable"), names)
+            .await
     }
 
     /// Enables a subscription that has never run, to start at a position of its provider's WAL.
@@ -236,7 +237,7 @@ impl Replication {
 
     /// Disables subscriptions, all in one transaction.
     pub async fn disable(&self, names: &[&str]) -> Result<(), SqlError> {
-        self.each(sql!("subscription_disable"), names).await
+        self.run_for_each(sql!("subscription_disable"), names).await
     }
 
     /// Makes an enabled subscription that is down, or whose stream is silent, reconnect at once.
@@ -244,14 +245,14 @@ impl Replication {
     /// pglogical alone waits: up to 180 s between two attempts, and always 5 s after a worker has
     /// failed. The manager forgets the failure when it sees the subscription disabled, so it is
     /// disabled for a moment. After a crash in between it stays so, and the next look shows it.
-    pub async fn kick(&self, name: &str) -> Result<(), SqlError> {
-        self.rest(name).await?;
+    pub async fn reconnect(&self, name: &str) -> Result<(), SqlError> {
+        self.disable_and_wait(name).await?;
         self.enable(&[name]).await?;
         self.wake_workers(&[name]).await.map(drop)
     }
 
     /// Disables a subscription, and has pglogical's manager see that.
-    pub(in crate::postgres) async fn rest(&self, name: &str) -> Result<(), SqlError> {
+    pub(in crate::postgres) async fn disable_and_wait(&self, name: &str) -> Result<(), SqlError> {
         self.disable(&[name]).await?;
         for _ in 0..KICK_WAKES {
             self.wake_workers(&[name]).await?;
@@ -260,7 +261,7 @@ impl Replication {
         Ok(())
     }
 
-    async fn each(
+    async fn run_for_each(
         &self,
         sql: crate::postgres::client::session::Sql,
         names: &[&str],
@@ -279,7 +280,7 @@ impl Replication {
     /// of the subscriptions have no apply worker yet.
     pub async fn wake_workers(&self, names: &[&str]) -> Result<Vec<String>, SqlError> {
         let session = self.pool.take(Purpose::Change).await?;
-        let missing = wake(&session, names).await?;
+        let missing = wake_manager(&session, names).await?;
         self.pool.give_back(session);
         Ok(missing)
     }
@@ -295,7 +296,7 @@ impl Replication {
         let session = self.pool.take(Purpose::Change).await?;
         let mut waited = Duration::ZERO;
         let missing = loop {
-            let missing = wake(&session, names).await?;
+            let missing = wake_manager(&session, names).await?;
             if missing.is_empty() || waited >= time_max {
                 break missing;
             }
@@ -314,7 +315,7 @@ impl Replication {
         let session = self.pool.take(Purpose::Long).await?;
         session.begin().await?;
         let find = sql!("subscription_find");
-        let number = match session.maybe(&find, &[&name]).await? {
+        let number = match session.optional_row(&find, &[&name]).await? {
             Some(row) => column::<Option<u32>>(find.name, &row, 3)?,
             None => None,
         };
@@ -334,7 +335,7 @@ impl Replication {
         let session = self.pool.take(Purpose::Change).await?;
         let find = sql!("subscription_interface");
         session.begin().await?;
-        let Some(row) = session.maybe(&find, &[&name, &dsn]).await? else {
+        let Some(row) = session.optional_row(&find, &[&name, &dsn]).await? else {
             return Err(SqlError::Unexpected {
                 what: "redirecting a subscription",
                 found: format!("there is no subscription {name}"),
@@ -366,7 +367,7 @@ async fn find_subscription(
     name: &str,
 ) -> Result<Option<Subscription>, SqlError> {
     let sql = sql!("subscription_find");
-    let Some(row) = session.maybe(&sql, &[&name]).await? else {
+    let Some(row) = session.optional_row(&sql, &[&name]).await? else {
         return Ok(None);
     };
     let slot: String = column(sql.name, &row, 0)?;
@@ -387,7 +388,7 @@ async fn find_subscription(
     }))
 }
 
-async fn subscribe(
+async fn create_subscription(
     session: &Session,
     name: &str,
     provider: &str,
@@ -432,7 +433,7 @@ pub(in crate::postgres) async fn hold_number(
     })
 }
 
-async fn wake(session: &Session, names: &[&str]) -> Result<Vec<String>, SqlError> {
+async fn wake_manager(session: &Session, names: &[&str]) -> Result<Vec<String>, SqlError> {
     let sql = sql!("workers");
     let row = session.row(&sql, &[&names]).await?;
     let missing: Vec<String> = column(sql.name, &row, 2)?;

@@ -17,8 +17,8 @@ impl Replication {
         let row = session
             .row(&sql, &[&wanted, &subscribers, &default])
             .await?;
-        let count = |place| {
-            column::<Option<i64>>(sql.name, &row, place).map(|it| it.map(i64::unsigned_abs))
+        let count = |index| {
+            column::<Option<i64>>(sql.name, &row, index).map(|it| it.map(i64::unsigned_abs))
         };
         let limiting: Option<String> = column(sql.name, &row, 3)?;
         Ok(FlowReading {

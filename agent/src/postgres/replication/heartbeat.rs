@@ -33,7 +33,7 @@ impl Replication {
         let mut kept = self.beat.lock().await;
         let session = match kept.take().filter(|session| !session.is_closed()) {
             Some(session) => session,
-            None => Session::open(&self.pool.place, &self.pool.database, Purpose::Beat).await?,
+            None => Session::open(&self.pool.address, &self.pool.database, Purpose::Beat).await?,
         };
         let sql = sql!("beat");
         let flush = match flush {

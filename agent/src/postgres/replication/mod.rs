@@ -13,7 +13,7 @@ pub mod streams;
 use crate::config::Settings;
 use crate::postgres::client::conninfo;
 use crate::postgres::client::pool::Pool;
-use crate::postgres::client::session::{ServerPlace, Session};
+use crate::postgres::client::session::{ServerAddress, Session};
 use std::sync::Arc;
 
 /// Slots, subscriptions and heartbeats.
@@ -34,11 +34,11 @@ impl Replication {
 
     /// The connection string that the local pglogical node announces.
     pub fn local_conninfo(&self) -> Result<String, conninfo::BadConninfo> {
-        let ServerPlace {
+        let ServerAddress {
             socket_dir,
             port,
             role,
-        } = &self.pool.place;
-        conninfo::local(socket_dir, *port, &self.pool.database, role)
+        } = &self.pool.address;
+        conninfo::local_dsn(socket_dir, *port, &self.pool.database, role)
     }
 }

@@ -18,7 +18,7 @@ pub(in crate::postgres) async fn is_advance_due(
 }
 
 /// Advances a slot, whatever that costs.
-pub(in crate::postgres) async fn advance(
+pub(in crate::postgres) async fn advance_slot(
     session: &Session,
     slot: &str,
     upto: PgLsn,
@@ -28,14 +28,14 @@ pub(in crate::postgres) async fn advance(
 }
 
 /// Advances a slot if that is due, and returns whether it has.
-pub(in crate::postgres) async fn release(
+pub(in crate::postgres) async fn advance_if_due(
     session: &Session,
     slot: &str,
     upto: PgLsn,
 ) -> Result<bool, SqlError> {
     let is_due = is_advance_due(session, slot, upto).await?;
     if is_due {
-        advance(session, slot, upto).await?;
+        advance_slot(session, slot, upto).await?;
     }
     Ok(is_due)
 }

@@ -55,7 +55,7 @@ impl ReceiverRow {
 }
 
 /// By subscription; empty with an older server module.
-pub(in crate::postgres) async fn read(
+pub(in crate::postgres) async fn read_receivers(
     session: &Session,
     refreshes: bool,
 ) -> Result<BTreeMap<String, ReceiverRow>, SqlError> {
@@ -75,7 +75,7 @@ impl Replication {
         even_stopped: bool,
     ) -> Result<BTreeMap<String, Lsn>, SqlError> {
         let session = self.pool.take(Purpose::Lease).await?;
-        let rows = read(&session, false).await?.into_values();
+        let rows = read_receivers(&session, false).await?.into_values();
         self.pool.give_back(session);
         let counted = rows.filter(|it| !it.is_refused && (even_stopped || it.has_worker));
         Ok(counted.map(|it| (it.provider, Lsn(it.received))).collect())

@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio_postgres::Row;
 
 /// The route of each subscription, and whether its stream has a gap.
-pub(in crate::postgres) async fn read(
+pub(in crate::postgres) async fn read_routes(
     session: &Session,
 ) -> Result<BTreeMap<String, (Route, bool)>, SqlError> {
     let sql = sql!("routes");
@@ -38,8 +38,8 @@ pub(in crate::postgres) fn order_facts(
 ) -> Result<OrderFacts, SqlError> {
     let request: Option<String> = column(what, row, first)?;
     let activity: Option<String> = column(what, row, first + 1)?;
-    let age = |place| {
-        let ms: Option<i64> = column(what, row, place)?;
+    let age = |index| {
+        let ms: Option<i64> = column(what, row, index)?;
         Ok::<_, SqlError>(ms.map(|ms| Duration::from_millis(ms.max(0).unsigned_abs())))
     };
     let transaction_age = age(first + 2)?;
@@ -50,14 +50,14 @@ pub(in crate::postgres) fn order_facts(
         receiver: ReceiverFacts::default(),
         requested: request.map(|request| request.split(',').filter_map(author).collect()),
         awaited: activity
-            .and_then(|activity| awaited(&activity, transaction_age.unwrap_or_default())),
+            .and_then(|activity| parse_awaited(&activity, transaction_age.unwrap_or_default())),
         is_in_transaction: transaction_age.is_some(),
         worker_age: age(first + 3)?.unwrap_or_default(),
     })
 }
 
 /// Reads the activity that `module/src/apply/order/wait.rs` reports.
-fn awaited(activity: &str, time: Duration) -> Option<AwaitedPosition> {
+fn parse_awaited(activity: &str, time: Duration) -> Option<AwaitedPosition> {
     let (author, position) = activity
         .strip_prefix("waiting for ")?
         .split_once(" to reach ")?;

@@ -35,18 +35,18 @@ impl SlotCreationTimes {
     }
 
     /// Which of `slots` were made anew. What the file system can't tell is taken as it is.
-    fn made_anew<'a>(&mut self, slots: impl Iterator<Item = &'a String>) -> BTreeSet<String> {
-        let Some(data) = birth(&self.data_dir.join("PG_VERSION")) else {
+    fn recreated<'a>(&mut self, slots: impl Iterator<Item = &'a String>) -> BTreeSet<String> {
+        let Some(data) = creation_of(&self.data_dir.join("PG_VERSION")) else {
             return BTreeSet::new();
         };
         let directory = self.data_dir.join("pg_replslot");
         let seen: BTreeMap<String, FileIdentity> = slots
-            .filter_map(|slot| Some((slot.clone(), birth(&directory.join(slot))?)))
+            .filter_map(|slot| Some((slot.clone(), creation_of(&directory.join(slot))?)))
             .collect();
         let before = self.births.clone();
-        let anew = self.births.detect_recreated(data, &seen);
+        let recreated = self.births.detect_recreated(data, &seen);
         self.keep(&before);
-        anew
+        recreated
     }
 
     fn forget(&mut self, slot: &str) {
@@ -64,7 +64,7 @@ impl SlotCreationTimes {
     }
 }
 
-fn birth(path: &Path) -> Option<FileIdentity> {
+fn creation_of(path: &Path) -> Option<FileIdentity> {
     let found = std::fs::metadata(path).ok()?;
     let born = found.created().ok()?.duration_since(UNIX_EPOCH).ok()?;
     Some(FileIdentity {
@@ -78,9 +78,9 @@ impl Replication {
         &self,
         slots: &mut BTreeMap<String, SlotFacts>,
     ) {
-        let anew = self.slot_times.lock().await.made_anew(slots.keys());
+        let recreated = self.slot_times.lock().await.recreated(slots.keys());
         for (name, slot) in slots {
-            slot.recreated = anew.contains(name);
+            slot.recreated = recreated.contains(name);
         }
     }
 
@@ -99,7 +99,7 @@ impl Replication {
     pub(in crate::postgres) async fn is_recreated(&self, slot: &str) -> bool {
         let name = slot.to_owned();
         let mut slot_times = self.slot_times.lock().await;
-        !slot_times.made_anew(std::iter::once(&name)).is_empty()
+        !slot_times.recreated(std::iter::once(&name)).is_empty()
     }
 
     /// Drops a slot that nobody relies on; no error when there is none. A slot that is read is

@@ -39,7 +39,7 @@ impl Rows {
     pub async fn has_large_objects(&self) -> Result<bool, SqlError> {
         let session = self.pool.pooled(Purpose::Compare);
         Ok(session
-            .maybe(&sql!("large_objects_sent"), &[])
+            .optional_row(&sql!("large_objects_sent"), &[])
             .await?
             .is_some())
     }

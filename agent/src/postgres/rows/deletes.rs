@@ -80,9 +80,9 @@ impl Rows {
     /// written here before. Returns whether there is a gap: the slot was lost, or made only now.
     pub async fn remember_deletes(&self, from_birth: bool) -> Result<bool, SqlError> {
         let session = self.pool.take(Purpose::Long).await?;
-        let known = session.maybe(&sql!("deletes_known"), &[]).await?;
+        let known = session.optional_row(&sql!("deletes_known"), &[]).await?;
         let slot = sql!(shared "deletes_slot");
-        let found = session.maybe(&slot, &[&DELETES_SLOT]).await?;
+        let found = session.optional_row(&slot, &[&DELETES_SLOT]).await?;
         let readable = match &found {
             Some(row) => column::<bool>(slot.name, row, 0)?,
             None => false,
@@ -166,7 +166,7 @@ impl Rows {
         if let Some((_, now, _)) = at_rest {
             deletes.churn = delete_counters.track_relation_churn(&session, now).await?;
         }
-        let found = session.maybe(&slot, &[&DELETES_SLOT]).await?;
+        let found = session.optional_row(&slot, &[&DELETES_SLOT]).await?;
         let readable = match &found {
             Some(row) => column::<bool>(slot.name, row, 0)?,
             None => false,
@@ -182,7 +182,7 @@ impl Rows {
         let end: PgLsn = column(slot.name, &row, 2)?;
         if self.pool.is_copying.load(Ordering::Relaxed) {
             // No application writes to a node that is being copied.
-            own_slots::release(&session, DELETES_SLOT, end).await?;
+            own_slots::advance_if_due(&session, DELETES_SLOT, end).await?;
             self.pool.give_back(session);
             return Ok(deletes);
         }
@@ -198,7 +198,7 @@ impl Rows {
         if (step != WalStep::Decode || is_paused) && !deletes.churn && !retains_too_much {
             if let WalStep::Skip(upto) = step {
                 let upto = PgLsn::from(upto.0);
-                let advanced = own_slots::release(&session, DELETES_SLOT, upto).await?;
+                let advanced = own_slots::advance_if_due(&session, DELETES_SLOT, upto).await?;
                 delete_counters.deferred = (!advanced).then_some((confirmed, upto));
             }
             self.pool.give_back(session);
@@ -210,7 +210,7 @@ impl Rows {
             delete_counters.paused_until = Some(Mono(now.0 + pause_ms.min(PAUSE_MS_MAX)));
         }
         if read > confirmed {
-            own_slots::advance(&session, DELETES_SLOT, read).await?;
+            own_slots::advance_slot(&session, DELETES_SLOT, read).await?;
         }
         if unread > BUSY_BYTES {
             // Each reading starts at the last such note.
@@ -232,7 +232,7 @@ impl Rows {
                 Some(upto) if part.changes >= i64::from(CHANGES) => upto,
                 Some(_) | None => end,
             };
-            own_slots::advance(&session, DELETES_SLOT, read).await?;
+            own_slots::advance_slot(&session, DELETES_SLOT, read).await?;
         }
         self.pool.give_back(session);
         delete_counters.finished = Some((reading, deletes.clone()));
@@ -350,7 +350,7 @@ async fn deleted_keys(session: &Session, part: &WalPart) -> Result<Vec<QueuedKey
             continue;
         }
         let keys = match canonical_keys(session, &queries, &keys).await {
-            Err(error) if error.retry() => return Err(error),
+            Err(error) if error.is_transient() => return Err(error),
             // The table has another key since, or is another one.
             Err(_) => {
                 whole.insert(table);

@@ -7,7 +7,7 @@ use super::hash_cursor::HashCursor;
 use super::queries::table_queries;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{Session, SqlError};
-use crate::postgres::source::begin;
+use crate::postgres::source::begin_in_snapshot;
 use pgaa_core::verify::{Digest, Key};
 use std::sync::Arc;
 
@@ -51,7 +51,9 @@ impl Rows {
         tables: &[String],
     ) -> Result<Vec<Digest>, SqlError> {
         let session = Arc::new(self.pool.open(Purpose::CompareWhole).await?);
-        session.script("a snapshot", &begin(snapshot)).await?;
+        session
+            .script("a snapshot", &begin_in_snapshot(snapshot))
+            .await?;
         let mut digests = Vec::with_capacity(tables.len());
         for table in tables {
             digests.push(table_digest(&session, table).await?);

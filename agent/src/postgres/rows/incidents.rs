@@ -139,7 +139,7 @@ impl Rows {
         let found = self
             .pool
             .pooled(Purpose::Change)
-            .written(&sql!("incidents_open"), &[&id, &kind, &limit])
+            .generate_statements(&sql!("incidents_open"), &[&id, &kind, &limit])
             .await?;
         found
             .iter()
@@ -193,7 +193,7 @@ impl Rows {
         let found = self
             .pool
             .pooled(Purpose::Long)
-            .written(&sql!("incident_groups"), &[])
+            .generate_statements(&sql!("incident_groups"), &[])
             .await?;
         found
             .iter()
@@ -250,12 +250,12 @@ impl Rows {
     pub async fn current_row(&self, table: &str, key: &Key) -> anyhow::Result<Option<RowValues>> {
         let session = self.pool.open(Purpose::WriteBack).await?;
         let sql = sql!("incident_row_query" of columns);
-        let Some(row) = session.maybe(&sql, &[&table, key]).await? else {
+        let Some(row) = session.optional_row(&sql, &[&table, key]).await? else {
             return Ok(None);
         };
         let (owner, query): (&str, &str) = (column(sql.name, &row, 0)?, column(sql.name, &row, 1)?);
         let Some(found) = session
-            .maybe(&AS_OWNER, &[&owner, &query, key, key])
+            .optional_row(&AS_OWNER, &[&owner, &query, key, key])
             .await?
         else {
             return Ok(None);
@@ -294,6 +294,6 @@ impl Source {
         let digests: Vec<String> = rows.iter().map(|row| row.digest.to_string()).collect();
         let query = include_str!("sql/source_moves.sql")
             .replace(":digests", &format!("'{{{}}}'", digests.join(",")));
-        Ok(serde_json::from_str(&self.ask(&query).await?)?)
+        Ok(serde_json::from_str(&self.query_text(&query).await?)?)
     }
 }

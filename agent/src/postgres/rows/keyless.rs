@@ -55,7 +55,7 @@ impl Rows {
         let row = self
             .pool
             .pooled(Purpose::Compare)
-            .maybe(&sql!("table_is_keyless"), &[&table])
+            .optional_row(&sql!("table_is_keyless"), &[&table])
             .await?;
         Ok(row.is_some())
     }
@@ -111,7 +111,7 @@ impl Rows {
     ) -> Result<TablePart<T>, SqlError> {
         let session = self.pool.take(Purpose::Compare).await?;
         let row = session
-            .maybe(&sql!("keyless_queries" of columns), &[&table])
+            .optional_row(&sql!("keyless_queries" of columns), &[&table])
             .await?;
         let row = row.ok_or_else(|| {
             unexpected_result(format!(

@@ -72,7 +72,7 @@ pub(in crate::postgres) async fn queries_if_any(
 ) -> Result<Option<Queries>, SqlError> {
     // The version is read first: after a change in between, the next call writes the queries again.
     let version = session
-        .written(&sql!("table_version"), &[&table])
+        .generate_statements(&sql!("table_version"), &[&table])
         .await?
         .pop();
     let mut cache = session.cache.lock().await;
@@ -104,7 +104,7 @@ async fn write_queries(session: &Session, table: &str) -> Result<Option<Queries>
         LARGE_OBJECTS => sql!("large_object_queries"),
         _ => sql!("table_queries" of columns),
     };
-    let Some(row) = session.maybe(&sql, &[&table]).await? else {
+    let Some(row) = session.optional_row(&sql, &[&table]).await? else {
         return Ok(None);
     };
     let mut reading: Vec<String> = column(sql.name, &row, 2)?;

@@ -29,7 +29,7 @@ impl Rows {
     ) -> Result<ObjectPage, SqlError> {
         match self.read_objects_once(tables, after).await {
             // What is dropped while its definition is written makes the server give up.
-            Err(error) if error.retry() => self.read_objects_once(tables, after).await,
+            Err(error) if error.is_transient() => self.read_objects_once(tables, after).await,
             read => read,
         }
     }
@@ -79,7 +79,7 @@ impl Rows {
         characters: u32,
     ) -> Result<BTreeMap<ObjectName, Definition>, SqlError> {
         match self.definitions_once(objects, characters).await {
-            Err(error) if error.retry() => self.definitions_once(objects, characters).await,
+            Err(error) if error.is_transient() => self.definitions_once(objects, characters).await,
             read => read,
         }
     }

@@ -25,7 +25,9 @@ impl Rows {
     /// Those of the tables that cost so little that several may be compared at once.
     pub async fn light_tables(&self, tables: &[String]) -> Result<BTreeSet<String>, SqlError> {
         let (session, sql) = (self.pool.pooled(Purpose::Compare), sql!("light_tables"));
-        let found = session.written(&sql, &[&tables, &LIGHT_BYTES]).await?;
+        let found = session
+            .generate_statements(&sql, &[&tables, &LIGHT_BYTES])
+            .await?;
         Ok(found.into_iter().collect())
     }
 

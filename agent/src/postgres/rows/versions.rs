@@ -94,7 +94,7 @@ impl Rows {
         let session = self.pool.take(Purpose::Queue).await?;
         let deleted = own_deletes(&session, table, &keys).await?;
         let known = sql!("deletes_known");
-        let since = match session.maybe(&known, &[]).await? {
+        let since = match session.optional_row(&known, &[]).await? {
             Some(row) => column::<Option<i64>>(known.name, &row, 0)?,
             None => Some(i64::MAX),
         };
@@ -179,7 +179,7 @@ impl Rows {
             .await?;
         let takes_any = versions.iter().any(|(_, token)| *token == ANY_VERSION)
             && session
-                .maybe(&sql!("table_merged"), &[&table])
+                .optional_row(&sql!("table_merged"), &[&table])
                 .await?
                 .is_none();
         let mut found = BTreeMap::new();

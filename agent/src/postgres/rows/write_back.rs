@@ -39,7 +39,7 @@ pub(super) async fn lost_row_queries(
     table: &str,
 ) -> Result<LostRowQueries, SqlError> {
     let sql = sql!("row_queries" of columns);
-    let Some(row) = session.maybe(&sql, &[&table]).await? else {
+    let Some(row) = session.optional_row(&sql, &[&table]).await? else {
         return Err(SqlError::Unexpected {
             what: sql.name,
             found: format!("there is no table {table}; see: pgaa-agent status"),

@@ -132,7 +132,7 @@ const MODULE_FILES: &[Sql] = files![
 /// found the database at this migration.
 pub(super) async fn install(session: &Session, found: u32) -> Result<(), SqlError> {
     let loaded = session
-        .maybe(&sql!(shared "module_loaded"), &[&module::VERSION])
+        .optional_row(&sql!(shared "module_loaded"), &[&module::VERSION])
         .await?;
     let keeps_earlier_set = loaded.is_none() && found >= CAPTURES_SINCE;
     let files = [FILES, if keeps_earlier_set { &[] } else { MODULE_FILES }].concat();
@@ -142,7 +142,7 @@ pub(super) async fn install(session: &Session, found: u32) -> Result<(), SqlErro
     }
     let source = source.finish().as_ref().to_vec();
     let store = sql!("functions_checksum");
-    if session.maybe(&store, &[&source]).await?.is_some() {
+    if session.optional_row(&store, &[&source]).await?.is_some() {
         for file in &files {
             session.script(file.name, file.text).await?;
         }

@@ -128,7 +128,7 @@ impl Source {
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(Stdio::piped());
-        pinned::environment(command.as_std_mut(), &[LOCK_TIMEOUT]);
+        pinned::set_environment(command.as_std_mut(), &[LOCK_TIMEOUT]);
         command
     }
 
@@ -173,7 +173,7 @@ impl Source {
             [_, position, name, _] => position.parse().ok().map(|position| (position, *name)),
             _ => None,
         };
-        let (position, name) = made.ok_or_else(|| unexpected(&fields))?;
+        let (position, name) = made.ok_or_else(|| unexpected_answer(&fields))?;
         Ok(Snapshot {
             name: name.to_owned(),
             position,
@@ -185,13 +185,13 @@ impl Source {
         &self,
         more: &[(&str, &str)],
     ) -> Result<Wire, SourceError> {
-        let options = pinned::options(&[LOCK_TIMEOUT]);
+        let options = pinned::connection_options(&[LOCK_TIMEOUT]);
         let who = [
             ("options", options.as_str()),
             ("application_name", APPLICATION_NAME),
             ("client_encoding", "UTF8"),
         ];
-        let words = conninfo::words(&self.conninfo);
+        let words = conninfo::parse_keywords(&self.conninfo);
         Ok(Wire::connect(&words, &[&who, more].concat()).await?)
     }
 
@@ -237,7 +237,7 @@ impl Source {
         if let Some(output) = child.stdout.take() {
             let mut lines = BufReader::new(output).lines();
             while let Ok(Some(line)) = lines.next_line().await {
-                let (at, text) = exported_line(&line).ok_or_else(|| unexpected(&[&line]))?;
+                let (at, text) = exported_line(&line).ok_or_else(|| unexpected_answer(&[&line]))?;
                 take(at, &text);
             }
         }
@@ -266,7 +266,7 @@ impl Source {
             .args(["-f", "-"])
             .stdin(Stdio::piped())
             .stdout(output);
-        let mut child = spawn(&mut command, &self.bin_dir.join("psql"))?;
+        let mut child = spawn_program(&mut command, &self.bin_dir.join("psql"))?;
         if let Some(mut input) = child.stdin.take() {
             // A program that has ended complains at the end.
             let _ = input.write_all(script.as_bytes()).await;
@@ -287,17 +287,17 @@ impl Source {
         let mut load = self.command("psql");
         load.args(["-X", "-q", "-d", &self.local])
             .stdin(Stdio::piped());
-        let mut child = spawn(&mut load, &self.bin_dir.join("psql"))?;
+        let mut child = spawn_program(&mut load, &self.bin_dir.join("psql"))?;
         if let Some(mut input) = child.stdin.take() {
             // Roles that exist make CREATE ROLE fail; the ALTER ROLE that follows counts.
             let _ = input.write_all(&text).await;
         }
-        let _ = complaint(&mut child).await;
+        let _ = read_stderr(&mut child).await;
         Ok(())
     }
 
     /// Asks a query that this node's own server has written, and returns the one text that it gives.
-    pub async fn ask(&self, query: &str) -> Result<String, SourceError> {
+    pub async fn query_text(&self, query: &str) -> Result<String, SourceError> {
         let rows = self.connect(&[]).await?.query(query).await?;
         Ok(rows.into_iter().flatten().next().unwrap_or_default())
     }
@@ -306,10 +306,10 @@ impl Source {
     pub async fn code_needing_module(&self) -> Result<String, SourceError> {
         // An older agent reports all such code before the join begins.
         let can_tell = "SELECT pg_catalog.to_regproc('pgaa.refused_code') IS NOT NULL";
-        if self.ask(can_tell).await? != "t" {
+        if self.query_text(can_tell).await? != "t" {
             return Ok(String::new());
         }
-        self.ask(include_str!("sql/source_code.sql")).await
+        self.query_text(include_str!("sql/source_code.sql")).await
     }
 
     async fn finish(
@@ -317,7 +317,7 @@ impl Source {
         program: &'static str,
         mut command: Command,
     ) -> Result<Vec<u8>, SourceError> {
-        let mut child = spawn(&mut command, &self.bin_dir.join(program))?;
+        let mut child = spawn_program(&mut command, &self.bin_dir.join(program))?;
         let mut output = Vec::new();
         let stdout = child.stdout.take();
         let read = async {
@@ -346,7 +346,7 @@ impl Source {
     }
 }
 
-fn unexpected<T: AsRef<str>>(found: &[T]) -> SourceError {
+fn unexpected_answer<T: AsRef<str>>(found: &[T]) -> SourceError {
     let found: Vec<&str> = found.iter().map(AsRef::as_ref).collect();
     SourceError::Unexpected {
         who: "the source",
@@ -361,7 +361,7 @@ fn exported_line(line: &str) -> Option<(Lsn, String)> {
 }
 
 /// The name of a snapshot comes from the source; nothing but its own alphabet is let through.
-pub(in crate::postgres) fn begin(snapshot: &str) -> String {
+pub(in crate::postgres) fn begin_in_snapshot(snapshot: &str) -> String {
     let name: String = snapshot
         .chars()
         .filter(|c| c.is_ascii_hexdigit() || *c == '-')
@@ -369,7 +369,7 @@ pub(in crate::postgres) fn begin(snapshot: &str) -> String {
     format!("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SET TRANSACTION SNAPSHOT '{name}'")
 }
 
-fn spawn(command: &mut Command, program: &Path) -> Result<Child, SourceError> {
+fn spawn_program(command: &mut Command, program: &Path) -> Result<Child, SourceError> {
     command.spawn().map_err(|source| SourceError::Run {
         program: program.to_owned(),
         source,
@@ -377,7 +377,7 @@ fn spawn(command: &mut Command, program: &Path) -> Result<Child, SourceError> {
 }
 
 pub(in crate::postgres) async fn end_of_script(mut child: Child) -> Result<(), SourceError> {
-    let complaint = complaint(&mut child).await;
+    let complaint = read_stderr(&mut child).await;
     match child.wait().await.is_ok_and(|status| status.success()) {
         true => Ok(()),
         false => Err(SourceError::Failed {
@@ -388,7 +388,7 @@ pub(in crate::postgres) async fn end_of_script(mut child: Child) -> Result<(), S
 }
 
 /// What a child had to say before it ended.
-async fn complaint(child: &mut Child) -> String {
+async fn read_stderr(child: &mut Child) -> String {
     let mut text = Vec::new();
     if let Some(stderr) = child.stderr.take() {
         let _ = stderr.take(COMPLAINT_MAX).read_to_end(&mut text).await;

@@ -1,6 +1,6 @@
 //! What a joiner reads of the source's catalogs while the schema can't change. The queries are pipelined.
 
-use super::{Source, SourceError, begin, unexpected};
+use super::{Source, SourceError, begin_in_snapshot, unexpected_answer};
 use crate::postgres::client::session::sql;
 use crate::postgres::client::wire::Wire;
 use pgaa_core::ids::Lsn;
@@ -30,16 +30,16 @@ pub struct CopyPlan {
 }
 
 /// The next answer as one list.
-async fn texts(wire: &mut Wire) -> Result<Vec<String>, SourceError> {
-    Ok(wire.answer().await?.concat())
+async fn read_texts(wire: &mut Wire) -> Result<Vec<String>, SourceError> {
+    Ok(wire.read_rows().await?.concat())
 }
 
-async fn pairs(wire: &mut Wire) -> Result<BTreeMap<String, String>, SourceError> {
+async fn read_pairs(wire: &mut Wire) -> Result<BTreeMap<String, String>, SourceError> {
     let pair = |row: &Vec<String>| match row.as_slice() {
         [oid, statement] => Ok((oid.clone(), statement.clone())),
-        _ => Err(unexpected(row)),
+        _ => Err(unexpected_answer(row)),
     };
-    wire.answer().await?.iter().map(pair).collect()
+    wire.read_rows().await?.iter().map(pair).collect()
 }
 
 impl Source {
@@ -51,22 +51,22 @@ impl Source {
             ("pgaa_copy.slot", slot),
         ];
         let (exported, mut wire) = tokio::try_join!(self.export(slot), self.connect(&holder))?;
-        wire.ask(sql!("snapshot_release").text).await?;
-        wire.ask(&format!(
+        wire.send_query(sql!("snapshot_release").text).await?;
+        wire.send_query(&format!(
             "{}; SELECT pg_catalog.pg_export_snapshot()",
-            begin(&exported.name)
+            begin_in_snapshot(&exported.name)
         ))
         .await?;
-        wire.ask(sql!("source_has").text).await?;
-        wire.answer().await?;
-        let snapshot = texts(&mut wire).await?.concat();
-        let has: Vec<bool> = texts(&mut wire)
+        wire.send_query(sql!("source_has").text).await?;
+        wire.read_rows().await?;
+        let snapshot = read_texts(&mut wire).await?.concat();
+        let has: Vec<bool> = read_texts(&mut wire)
             .await?
             .iter()
             .map(|word| word == "t")
             .collect();
         let [has_steps, has_positions, has_large_objects] = has[..] else {
-            return Err(unexpected(&[snapshot]));
+            return Err(unexpected_answer(&[snapshot]));
         };
         let mut plan = CopyPlan {
             snapshot,
@@ -81,26 +81,28 @@ impl Source {
             has_large_objects,
         };
         read_catalogs(&mut wire, &mut plan, has_steps).await?;
-        wire.ask(sql!("snapshot_hold").text).await?;
+        wire.send_query(sql!("snapshot_hold").text).await?;
         Ok(plan)
     }
 
     /// Lets the source vacuum again.
     pub async fn release_snapshot(&self) -> Result<(), SourceError> {
-        self.ask(sql!("snapshot_release").text).await.map(drop)
+        self.query_text(sql!("snapshot_release").text)
+            .await
+            .map(drop)
     }
 
     /// Statements that note how far the nodes have gone in each sequence by now.
     pub async fn sequence_positions(&self) -> Result<Vec<String>, SourceError> {
         let mut wire = self.connect(&[]).await?;
-        wire.ask(sql!("source_has").text).await?;
-        wire.ask(POSITIONS).await?;
-        match texts(&mut wire)
+        wire.send_query(sql!("source_has").text).await?;
+        wire.send_query(POSITIONS).await?;
+        match read_texts(&mut wire)
             .await?
             .get(1)
             .is_some_and(|word| word == "t")
         {
-            true => texts(&mut wire).await,
+            true => read_texts(&mut wire).await,
             false => Ok(Vec::new()),
         }
     }
@@ -134,19 +136,19 @@ async fn read_catalogs(
         sql!("tablespaces").text,
         "ROLLBACK TO catalogs; RELEASE catalogs",
     ] {
-        wire.ask(query).await?;
+        wire.send_query(query).await?;
     }
-    wire.answer().await?;
-    plan.settings = texts(wire).await?;
-    plan.foreign_keys = pairs(wire).await?;
-    plan.sequences = texts(wire).await?;
-    plan.views = texts(wire).await?;
-    plan.column_orders = pairs(wire).await?;
-    plan.tablespaces = texts(wire)
+    wire.read_rows().await?;
+    plan.settings = read_texts(wire).await?;
+    plan.foreign_keys = read_pairs(wire).await?;
+    plan.sequences = read_texts(wire).await?;
+    plan.views = read_texts(wire).await?;
+    plan.column_orders = read_pairs(wire).await?;
+    plan.tablespaces = read_texts(wire)
         .await?
         .concat()
         .lines()
         .map(str::to_owned)
         .collect();
-    Ok(wire.answer().await.map(drop)?)
+    Ok(wire.read_rows().await.map(drop)?)
 }

@@ -1,7 +1,7 @@
 //! Reads the source's tables under a snapshot, while its schema may change. Each table has a transaction of its own, so that
 //! no lock outlasts its rows.
 
-use super::{CopyPlan, Source, SourceError, begin, unexpected};
+use super::{CopyPlan, Source, SourceError, begin_in_snapshot, unexpected_answer};
 use crate::postgres::client::session::sql;
 use crate::postgres::client::wire::Wire;
 use bytes::Bytes;
@@ -14,7 +14,7 @@ pub struct SourceTable {
     /// Its size on the source, bytes.
     pub bytes: u64,
     /// What has become of it since.
-    pub fate: TableSinceSnapshot,
+    pub since_snapshot: TableSinceSnapshot,
     /// The statements that copy it out. They fail if it changes after it was listed.
     pub copy_out: String,
     /// The statement that empties it here: what is copied in by a transaction that has emptied the table needs no vacuum.
@@ -47,7 +47,7 @@ impl Source {
             wire: self
                 .connect(&[("application_name", "pgaa-agent: reads a copy")])
                 .await?,
-            begin: begin(&plan.snapshot),
+            begin: begin_in_snapshot(&plan.snapshot),
         })
     }
 }
@@ -62,23 +62,23 @@ impl SnapshotReader {
         );
         let changes = sql!("source_changes").text;
         self.wire
-            .ask(&format!("{}; {}", self.begin, queries.join(";")))
+            .send_query(&format!("{}; {}", self.begin, queries.join(";")))
             .await?;
         self.wire
-            .ask(&format!("{changes}; COMMIT; {changes}"))
+            .send_query(&format!("{changes}; COMMIT; {changes}"))
             .await?;
-        let rows = self.wire.answer().await?;
-        let changes = self.wire.answer().await?;
+        let rows = self.wire.read_rows().await?;
+        let changes = self.wire.read_rows().await?;
         rows.iter()
-            .map(|row| table(row, changes.first() != changes.last()))
+            .map(|row| parse_table(row, changes.first() != changes.last()))
             .collect()
     }
 
     /// Asks for a table's rows. Several may be asked for: their rows come one after the other.
-    pub async fn ask(&mut self, table: &SourceTable) -> Result<(), SourceError> {
+    pub async fn request_rows(&mut self, table: &SourceTable) -> Result<(), SourceError> {
         Ok(self
             .wire
-            .ask(&format!("{}; {}; COMMIT", self.begin, table.copy_out))
+            .send_query(&format!("{}; {}; COMMIT", self.begin, table.copy_out))
             .await?)
     }
 
@@ -89,20 +89,20 @@ impl SnapshotReader {
 
     /// The next rows, in COPY's binary format or its text; `None` when all of them were here.
     pub async fn rows(&mut self) -> Result<Option<Bytes>, SourceError> {
-        Ok(self.wire.copied().await?)
+        Ok(self.wire.read_copy_data().await?)
     }
 }
 
 /// Without a schema change, a new file comes from `VACUUM FULL`, which keeps the snapshot's rows, or from `TRUNCATE`, which the
 /// stream repeats.
-fn table(row: &[String], has_schema_changed: bool) -> Result<SourceTable, SourceError> {
+fn parse_table(row: &[String], has_schema_changed: bool) -> Result<SourceTable, SourceError> {
     let [name, bytes, fate, copy_out, empty, copy_in] = row else {
-        return Err(unexpected(row));
+        return Err(unexpected_answer(row));
     };
     Ok(SourceTable {
         name: name.clone(),
         bytes: bytes.parse().unwrap_or(0),
-        fate: match fate.as_str() {
+        since_snapshot: match fate.as_str() {
             "dropped" => TableSinceSnapshot::Dropped,
             "altered" => TableSinceSnapshot::Altered,
             "rewritten" if has_schema_changed => TableSinceSnapshot::Altered,

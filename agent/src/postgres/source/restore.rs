@@ -74,7 +74,7 @@ impl Source {
 
     /// The statements that create the source's roles, as far as they are missing, and the structure in this archive.
     pub async fn structure_script(&self, from: &Path) -> Result<String, SourceError> {
-        let mut script = self.ask(sql!("source_role_stubs").text).await?;
+        let mut script = self.query_text(sql!("source_role_stubs").text).await?;
         let listed = [
             self.list("pre-data", from).await?,
             self.list("post-data", from).await?,

@@ -30,7 +30,7 @@ pub(in crate::postgres) struct Structure {
 
 /// Reads the user's tables. `prepared` says whether pglogical is there, and `migrated` whether our schema is the one of
 /// this agent.
-pub(in crate::postgres) async fn read(
+pub(in crate::postgres) async fn read_structure(
     session: &Session,
     excluded: &Vec<String>,
     prepared: bool,
@@ -39,8 +39,8 @@ pub(in crate::postgres) async fn read(
 ) -> Result<Structure, SqlError> {
     let sql = sql!("tables");
     let sent = match migrated {
-        true => sent(session).await?,
-        false => Sent::default(),
+        true => read_send_modes(session).await?,
+        false => SendModes::default(),
     };
     let of_extensions = sent.whole_database && in_mesh;
     // In one snapshot: nodes that have the same changes compare their tables.
@@ -52,10 +52,14 @@ pub(in crate::postgres) async fn read(
             .rows(&sql, &[excluded, &sent.row_changes, &of_extensions])
             .await?;
         let replicated = match prepared {
-            true => members(session).await?,
+            true => replicated_oids(session).await?,
             false => BTreeSet::new(),
         };
-        let number = if migrated { changes(session).await? } else { 0 };
+        let number = if migrated {
+            schema_change_digest(session).await?
+        } else {
+            0
+        };
         Ok::<_, SqlError>((rows, replicated, number))
     };
     let (read, ended) = (snapshot.await, session.commit().await);
@@ -81,7 +85,7 @@ pub(in crate::postgres) async fn read(
     }
     let has_rows = any_rows(session, &oids, in_mesh).await?;
     Ok(Structure {
-        catalog: digest(&tables),
+        catalog: tables_digest(&tables),
         schema_changes,
         new_owners,
         awaits_upgrade: migrated && schema::awaits_upgrade(session).await?,
@@ -94,29 +98,29 @@ pub(in crate::postgres) async fn read(
 
 /// What the modules of all members can send.
 #[derive(Clone, Copy, Default)]
-struct Sent {
+struct SendModes {
     row_changes: bool,
     /// Large objects, and extensions' tables.
     whole_database: bool,
 }
 
-async fn sent(session: &Session) -> Result<Sent, SqlError> {
+async fn read_send_modes(session: &Session) -> Result<SendModes, SqlError> {
     let sql = sql!("row_changes_sent");
     let row = session.row(&sql, &[]).await?;
-    Ok(Sent {
+    Ok(SendModes {
         row_changes: column(sql.name, &row, 0)?,
         whole_database: column(sql.name, &row, 1)?,
     })
 }
 
-async fn members(session: &Session) -> Result<BTreeSet<u32>, SqlError> {
+async fn replicated_oids(session: &Session) -> Result<BTreeSet<u32>, SqlError> {
     let sql = sql!("replicated_tables");
     let rows = session.rows(&sql, &[]).await?;
     rows.iter().map(|row| column(sql.name, row, 0)).collect()
 }
 
 /// Which schema changes are here, as one number.
-async fn changes(session: &Session) -> Result<u64, SqlError> {
+async fn schema_change_digest(session: &Session) -> Result<u64, SqlError> {
     let sql = sql!("schema_changes");
     let row = session.row(&sql, &[]).await?;
     Ok(column::<i64>(sql.name, &row, 0)?.cast_unsigned())
@@ -133,8 +137,8 @@ async fn plain_sequences(
     migrated: bool,
 ) -> Result<BTreeMap<u32, Vec<SequenceFacts>>, SqlError> {
     let mut feeding: BTreeMap<u32, Vec<SequenceFacts>> = BTreeMap::new();
-    for found in sequences::list(session, excluded, migrated).await? {
-        if let Some(trouble) = found.trouble() {
+    for found in sequences::list_key_sequences(session, excluded, migrated).await? {
+        if let Some(trouble) = found.problem() {
             feeding.entry(found.table_oid).or_default().push(trouble);
         }
     }
@@ -144,7 +148,7 @@ async fn plain_sequences(
 async fn unreplicated(
     session: &Session,
     excluded: &Vec<String>,
-    sent: Sent,
+    sent: SendModes,
 ) -> Result<Vec<Unreplicated>, SqlError> {
     let sql = sql!("unreplicated");
     let mut found = Vec::new();
@@ -187,7 +191,7 @@ async fn replica_triggers(
 
 async fn any_rows(session: &Session, oids: &Vec<u32>, in_mesh: bool) -> Result<bool, SqlError> {
     for query in session
-        .written(&sql!("rows_query" of columns), &[oids, &in_mesh])
+        .generate_statements(&sql!("rows_query" of columns), &[oids, &in_mesh])
         .await?
     {
         for row in session.rows_of("looking for rows", &query).await? {
@@ -201,7 +205,7 @@ async fn any_rows(session: &Session, oids: &Vec<u32>, in_mesh: bool) -> Result<b
 
 /// A number that is equal on two nodes exactly when their tables are: names, structures, keys.
 /// Whether they are replicated yet doesn't count. Sorted by name, as `tables` come.
-fn digest(tables: &[TableFacts]) -> u64 {
+fn tables_digest(tables: &[TableFacts]) -> u64 {
     let mut context = Context::new(&SHA256);
     for table in tables {
         context.update(table.name.as_bytes());
@@ -226,11 +230,11 @@ impl Tables {
     pub async fn replicated_in_full(&self) -> Result<Vec<String>, SqlError> {
         let session = self.pool.take(Purpose::Compare).await?;
         let (sql, excluded) = (sql!("tables"), &self.pool.excluded_schemas);
-        let sent = sent(&session).await?;
+        let sent = read_send_modes(&session).await?;
         let rows = session
             .rows(&sql, &[excluded, &sent.row_changes, &sent.whole_database])
             .await?;
-        let replicated = members(&session).await?;
+        let replicated = replicated_oids(&session).await?;
         self.pool.give_back(session);
         let mut names = Vec::new();
         for row in &rows {
@@ -246,7 +250,7 @@ impl Tables {
     /// What the database holds and pglogical doesn't replicate, by kind.
     pub async fn unreplicated(&self) -> Result<Vec<Unreplicated>, SqlError> {
         let session = self.pool.take(Purpose::Observe).await?;
-        let sent = sent(&session).await?;
+        let sent = read_send_modes(&session).await?;
         let found = unreplicated(&session, &self.pool.excluded_schemas, sent).await?;
         self.pool.give_back(session);
         Ok(found)
@@ -262,13 +266,15 @@ impl Tables {
     pub async fn add_table(&self, name: &str, send_existing: bool) -> Result<bool, SqlError> {
         let session = self.pool.take(Purpose::Long).await?;
         session.begin().await?;
-        let Some((oid, replicated)) = find(&session, name).await? else {
+        let Some((oid, replicated)) = find_table(&session, name).await? else {
             return Err(no_such_table(name));
         };
         if !replicated {
             let enter = sql!("table_into_set");
             let values: crate::postgres::client::session::Params<'_> = &[&vec![oid]];
-            let separate = session.maybe(&sql!("upgrade_keyless"), &[&oid]).await?;
+            let separate = session
+                .optional_row(&sql!("upgrade_keyless"), &[&oid])
+                .await?;
             if send_existing && separate.is_none() {
                 session
                     .execute_generated(&sql!("table_lock"), &[&oid])
@@ -317,7 +323,7 @@ impl Tables {
     pub async fn remove_table(&self, name: &str) -> Result<bool, SqlError> {
         let session = self.pool.take(Purpose::Long).await?;
         session.begin().await?;
-        let Some((oid, replicated)) = find(&session, name).await? else {
+        let Some((oid, replicated)) = find_table(&session, name).await? else {
             return Err(no_such_table(name));
         };
         if replicated {
@@ -332,9 +338,9 @@ impl Tables {
     }
 }
 
-async fn find(session: &Session, name: &str) -> Result<Option<(u32, bool)>, SqlError> {
+async fn find_table(session: &Session, name: &str) -> Result<Option<(u32, bool)>, SqlError> {
     let sql = sql!("table_find");
-    let Some(row) = session.maybe(&sql, &[&name, &USER_SET]).await? else {
+    let Some(row) = session.optional_row(&sql, &[&name, &USER_SET]).await? else {
         return Ok(None);
     };
     Ok(Some((
@@ -367,9 +373,9 @@ mod tests {
         let here = [table("public.a", 1), table("public.b", 2)];
         let mut there = here.clone();
         there[0].replicated = true;
-        assert_eq!(digest(&here), digest(&there));
+        assert_eq!(tables_digest(&here), tables_digest(&there));
         there[1].structure = 3;
-        assert_ne!(digest(&here), digest(&there));
-        assert_ne!(digest(&here), digest(&here[..1]));
+        assert_ne!(tables_digest(&here), tables_digest(&there));
+        assert_ne!(tables_digest(&here), tables_digest(&here[..1]));
     }
 }

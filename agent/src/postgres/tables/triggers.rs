@@ -19,7 +19,7 @@ impl Tables {
         let session = self.pool.take(Purpose::Change).await?;
         session.begin().await?;
         let changed = session
-            .maybe(&sql!("modules_follow"), &[&members, &notifies])
+            .optional_row(&sql!("modules_follow"), &[&members, &notifies])
             .await?
             .is_some();
         if changed {
@@ -44,8 +44,12 @@ impl Tables {
     /// Restores the triggers and indexes of our own schema. Returns those that were missing or disabled.
     pub async fn restore_own_objects(&self) -> Result<Vec<String>, SqlError> {
         let session = || self.pool.pooled(Purpose::Change);
-        match session().maybe(&sql!("objects_known"), &[]).await? {
-            Some(_) => session().written(&sql!("objects_restore"), &[]).await,
+        match session().optional_row(&sql!("objects_known"), &[]).await? {
+            Some(_) => {
+                session()
+                    .generate_statements(&sql!("objects_restore"), &[])
+                    .await
+            }
             None => Ok(Vec::new()),
         }
     }

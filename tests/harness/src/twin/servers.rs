@@ -6,7 +6,7 @@ use crate::node::{APPLICATION, DATABASE, Node};
 use crate::server::SERVER_BIN;
 use crate::session::Session;
 use anyhow::{Result, ensure};
-use pgaa_agent::postgres::instance::sizing::resources;
+use pgaa_agent::postgres::instance::sizing::machine_resources;
 use pgaa_core::sizing::sized_parameters;
 use std::fs;
 use std::time::Duration;
@@ -41,7 +41,7 @@ impl<'a> Twin<'a> {
         }
         if settings.is_none() {
             // As the agent sizes the mesh's servers.
-            for it in sized_parameters(resources(&primary.data_directory())?) {
+            for it in sized_parameters(machine_resources(&primary.data_directory())?) {
                 primary.amend("postgresql.conf", &format!("{} = '{}'", it.name, it.value))?;
             }
         }

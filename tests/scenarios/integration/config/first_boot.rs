@@ -3,7 +3,7 @@
 use super::{await_problems, command, problems, succeeds};
 use crate::{ASSEMBLY_MAX, seconds};
 use anyhow::{Result, ensure};
-use pgaa_agent::postgres::instance::sizing::resources;
+use pgaa_agent::postgres::instance::sizing::machine_resources;
 use pgaa_core::sizing::sized_parameters;
 use pgaa_harness::node::NodeConfig;
 use pgaa_harness::scenario::play_unstarted;
@@ -21,7 +21,7 @@ fn a_new_server_is_sized_and_an_existing_one_gets_the_command() -> Result<()> {
         new.amend_agent("[parameters]\nmaintenance_work_mem = \"99MB\"\nwurk_mem = 1\n")?;
         cluster.boot(&[old, new])?;
         cluster.await_assembly(ASSEMBLY_MAX)?;
-        for parameter in sized_parameters(resources(&new.data_directory())?) {
+        for parameter in sized_parameters(machine_resources(&new.data_directory())?) {
             let expected = match parameter.name {
                 "shared_buffers" => "32MB",
                 "max_wal_size" => "1GB",

@@ -4,7 +4,7 @@ use crate::seconds;
 use anyhow::{Context, Result, ensure};
 use nix::unistd::geteuid;
 use pgaa_agent::config::{MachineFacts, Settings, Sources, load};
-use pgaa_agent::postgres::instance::audit::{Audit, FileRow, SettingRow, audit};
+use pgaa_agent::postgres::instance::audit::{Audit, FileRow, SettingRow, audit_settings};
 use pgaa_agent::postgres::instance::provision::needed_now;
 use pgaa_agent::postgres::instance::server::{Server, Status, StopMode};
 use pgaa_agent::trust::credentials::TlsFiles;
@@ -271,7 +271,7 @@ impl Place {
                 error,
             });
         let (settings, files): (Vec<_>, Vec<_>) = (settings.collect(), files.collect());
-        Ok(audit(&settings, &files, &needed))
+        Ok(audit_settings(&settings, &files, &needed))
     }
 }
 

@@ -261,7 +261,7 @@ async fn back_after_a_crash(mesh: &mut Mesh) -> Result<()> {
     mesh.servers.all[2].start()?;
     let started = mesh.ms();
     for (node, edge) in edges.iter().enumerate() {
-        mesh.postgres(node).replication.kick(edge).await?;
+        mesh.postgres(node).replication.reconnect(edge).await?;
     }
     let own = mesh.subscriptions(2);
     let own: Vec<&str> = own.iter().map(String::as_str).collect();

@@ -93,7 +93,12 @@ async fn await_definitions(node: &AgentState, server: &Source) {
     let begun = node.clocks.mono();
     let in_time = || node.clocks.mono().since(begun) < DEFINITIONS_MAX;
     // An older agent has no such table.
-    while in_time() && server.ask(changed).await.is_ok_and(|count| count != "0") {
+    while in_time()
+        && server
+            .query_text(changed)
+            .await
+            .is_ok_and(|count| count != "0")
+    {
         sleep(DEFINITIONS_PERIOD).await;
     }
 }
@@ -227,7 +232,7 @@ pub async fn complete_copy(node: &JoinContext) -> anyhow::Result<Lsn> {
 
 fn is_transient(error: &anyhow::Error) -> bool {
     error.downcast_ref().is_some_and(SourceError::is_transient)
-        || error.downcast_ref().is_some_and(SqlError::retry)
+        || error.downcast_ref().is_some_and(SqlError::is_transient)
 }
 
 async fn complete_steps(

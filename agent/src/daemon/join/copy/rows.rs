@@ -103,8 +103,9 @@ async fn copy_round(node: &JoinContext, server: &Source, plan: &CopyPlan) -> any
 
 fn table_parts(tables: Vec<SourceTable>, done: &BTreeSet<String>) -> anyhow::Result<Vec<Part>> {
     let part = |table: SourceTable| {
-        let is_done = done.contains(&table.name) || table.fate == TableSinceSnapshot::Dropped;
-        if !is_done && table.fate == TableSinceSnapshot::Altered {
+        let is_done =
+            done.contains(&table.name) || table.since_snapshot == TableSinceSnapshot::Dropped;
+        if !is_done && table.since_snapshot == TableSinceSnapshot::Altered {
             bail!(
                 "a schema change has rewritten {} before it was copied",
                 table.name
@@ -156,7 +157,7 @@ async fn load_batches(
     let next = || queue.lock().pop_front();
     while let Some(batch) = next() {
         for part in &batch {
-            reader.ask(&part.table).await?;
+            reader.request_rows(&part.table).await?;
         }
         for part in batch {
             let loaded = load_table(&mut reader, &session, part, snapshot).await;

@@ -30,7 +30,7 @@ const RECORD_POLL: Duration = Duration::from_millis(20);
 /// A failure as a refusal; "later" where asking again may help.
 fn to_refusal(error: &anyhow::Error) -> Refusal {
     let sql = error.downcast_ref::<crate::postgres::SqlError>();
-    let later = sql.is_some_and(crate::postgres::SqlError::retry)
+    let later = sql.is_some_and(crate::postgres::SqlError::is_transient)
         || error.is::<steps::InUse>()
         || error.is::<steps::NotYet>()
         || error.is::<UndecidedChange>();

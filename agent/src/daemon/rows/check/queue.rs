@@ -96,7 +96,7 @@ pub(super) async fn keep_canonical(
                 let pairs = keys.into_iter().zip(canonical);
                 right.extend(pairs.map(|(key, canonical)| ((table.clone(), key), canonical)));
             }
-            Err(error) if error.retry() => return Err(error.into()),
+            Err(error) if error.is_transient() => return Err(error.into()),
             // Its key has got another type.
             Err(_) => drop(unreadable.insert(table)),
         }

@@ -44,7 +44,7 @@ pub(super) async fn check_foreign_keys(
                     record_orphans(node, &orphans).await?;
                 }
             }
-            Err(error) if error.retry() => return Err(error.into()),
+            Err(error) if error.is_transient() => return Err(error.into()),
             Err(error) => warn!("the foreign keys of {table} were not checked: {error}"),
         }
     }

@@ -26,13 +26,16 @@ pub(super) trait Link: AsyncRead + AsyncWrite + Unpin + Send + Sync {}
 
 impl<T: AsyncRead + AsyncWrite + Unpin + Send + Sync> Link for T {}
 
-fn word<'a>(words: &'a ConnectionOptions, name: &'static str) -> Result<&'a str, WireError> {
+fn required_keyword<'a>(
+    words: &'a ConnectionOptions,
+    name: &'static str,
+) -> Result<&'a str, WireError> {
     let found = words.get(name).map(String::as_str);
     found.ok_or(WireError::Unfit(name))
 }
 
 /// Which server that is, for people.
-pub(super) fn place(words: &ConnectionOptions) -> String {
+pub(super) fn describe_server(words: &ConnectionOptions) -> String {
     let word = |name: &str| words.get(name).map(String::as_str);
     let host = word("hostaddr").or(word("host")).unwrap_or_default();
     match (host.starts_with('/'), word("port").unwrap_or_default()) {
@@ -43,13 +46,16 @@ pub(super) fn place(words: &ConnectionOptions) -> String {
 }
 
 /// Opens it.
-pub(super) async fn open(
+pub(super) async fn open_link(
     words: &ConnectionOptions,
-    place: &str,
+    location: &str,
 ) -> Result<Box<dyn Link>, WireError> {
-    let (host, port) = (word(words, "host")?, word(words, "port")?);
+    let (host, port) = (
+        required_keyword(words, "host")?,
+        required_keyword(words, "port")?,
+    );
     let unreachable = |source| WireError::Unreachable {
-        place: place.to_owned(),
+        address: location.to_owned(),
         source,
     };
     if host.starts_with('/') {
@@ -58,39 +64,39 @@ pub(super) async fn open(
         return Ok(Box::new(stream));
     }
     // Nothing that this speaks to is spoken to otherwise.
-    if word(words, "sslmode")? != "verify-full" {
+    if required_keyword(words, "sslmode")? != "verify-full" {
         return Err(WireError::Unfit("sslmode"));
     }
     let name = ServerName::try_from(host.to_owned());
     let name = name.map_err(|_| WireError::Unfit("host"))?;
-    let address: IpAddr = number(words, "hostaddr")?;
-    let address = SocketAddr::new(address, number(words, "port")?);
+    let address: IpAddr = numeric_keyword(words, "hostaddr")?;
+    let address = SocketAddr::new(address, numeric_keyword(words, "port")?);
     let stream = async {
         let mut stream = TcpStream::connect(address).await?;
-        tend(&stream, words)?;
+        tune_socket(&stream, words)?;
         let mut request = bytes::BytesMut::new();
         postgres_protocol::message::frontend::ssl_request(&mut request);
         stream.write_all(&request).await?;
         if stream.read_u8().await? != b'S' {
             return Err(io::Error::other("it does not speak TLS"));
         }
-        let tls = TlsConnector::from(Arc::new(security(words)?));
+        let tls = TlsConnector::from(Arc::new(tls_config(words)?));
         let stream = BufReader::with_capacity(READ_AHEAD, stream);
         tls.connect(name, stream).await
     };
     Ok(Box::new(stream.await.map_err(unreachable)?))
 }
 
-fn number<T: std::str::FromStr>(
+fn numeric_keyword<T: std::str::FromStr>(
     words: &ConnectionOptions,
     name: &'static str,
 ) -> Result<T, WireError> {
-    let parsed = word(words, name)?.parse();
+    let parsed = required_keyword(words, name)?.parse();
     parsed.map_err(|_| WireError::Unfit(name))
 }
 
 /// Small messages leave at once, and a server that vanished is noticed.
-fn tend(tcp: &TcpStream, words: &ConnectionOptions) -> io::Result<()> {
+fn tune_socket(tcp: &TcpStream, words: &ConnectionOptions) -> io::Result<()> {
     let number = |name: &str| words.get(name).and_then(|value| value.parse::<u32>().ok());
     tcp.set_nodelay(true)?;
     setsockopt(tcp, sockopt::KeepAlive, &true)?;
@@ -110,15 +116,15 @@ fn tend(tcp: &TcpStream, words: &ConnectionOptions) -> io::Result<()> {
 }
 
 /// Whom to believe, and what to show.
-fn security(words: &ConnectionOptions) -> io::Result<ClientConfig> {
+fn tls_config(words: &ConnectionOptions) -> io::Result<ClientConfig> {
     let mut roots = RootCertStore::empty();
-    for certificate in certificates(words, "sslrootcert")? {
+    for certificate in read_certificates(words, "sslrootcert")? {
         roots.add(certificate).map_err(io::Error::other)?;
     }
-    let key = Zeroizing::new(file(words, "sslkey")?);
+    let key = Zeroizing::new(read_file(words, "sslkey")?);
     let key = pem::parse(key.as_slice()).map_err(io::Error::other)?;
     let key = PrivatePkcs8KeyDer::from(key.into_contents());
-    let shown = certificates(words, "sslcert")?;
+    let shown = read_certificates(words, "sslcert")?;
     let provider = Arc::new(ring_provider::default_provider());
     let config = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])
@@ -128,14 +134,17 @@ fn security(words: &ConnectionOptions) -> io::Result<ClientConfig> {
     config.map_err(io::Error::other)
 }
 
-fn file(words: &ConnectionOptions, name: &str) -> io::Result<Vec<u8>> {
+fn read_file(words: &ConnectionOptions, name: &str) -> io::Result<Vec<u8>> {
     let path = words.get(name).map(Path::new).unwrap_or(Path::new(""));
     let text = std::fs::read(path);
     text.map_err(|error| io::Error::other(format!("{name} {}: {error}", path.display())))
 }
 
-fn certificates(words: &ConnectionOptions, name: &str) -> io::Result<Vec<CertificateDer<'static>>> {
-    let blocks = pem::parse_many(file(words, name)?).map_err(io::Error::other)?;
+fn read_certificates(
+    words: &ConnectionOptions,
+    name: &str,
+) -> io::Result<Vec<CertificateDer<'static>>> {
+    let blocks = pem::parse_many(read_file(words, name)?).map_err(io::Error::other)?;
     let blocks = blocks.into_iter();
     Ok(blocks
         .filter(|block| block.tag() == "CERTIFICATE")

@@ -58,8 +58,10 @@ impl fmt::Display for ServerRefusal {
 }
 
 /// Takes one message off what has come; `None` while it is not all there.
-pub(super) fn take(have: &mut BytesMut) -> Result<Option<(MessageKind, Bytes)>, &'static str> {
-    let Some((tag, length)) = head(have) else {
+pub(super) fn take_message(
+    have: &mut BytesMut,
+) -> Result<Option<(MessageKind, Bytes)>, &'static str> {
+    let Some((tag, length)) = peek_header(have) else {
         return Ok(None);
     };
     if length > BYTES_MAX {
@@ -83,7 +85,7 @@ pub(super) fn take(have: &mut BytesMut) -> Result<Option<(MessageKind, Bytes)>, 
 }
 
 /// Kind and length of the body of what comes first.
-fn head(have: &[u8]) -> Option<(u8, usize)> {
+fn peek_header(have: &[u8]) -> Option<(u8, usize)> {
     let [tag, a, b, c, d, ..] = have else {
         return None;
     };
@@ -97,7 +99,7 @@ pub(super) fn is_let_in(body: &[u8]) -> bool {
 }
 
 /// The values of a row, as texts.
-pub(super) fn row(mut body: &[u8]) -> Option<Vec<String>> {
+pub(super) fn parse_row(mut body: &[u8]) -> Option<Vec<String>> {
     let count = body.try_get_i16().ok()?;
     let mut values = Vec::new();
     for _ in 0..count {
@@ -111,7 +113,7 @@ pub(super) fn row(mut body: &[u8]) -> Option<Vec<String>> {
 }
 
 /// What a refusal says: fields of one letter each, with a zero byte behind each.
-pub(super) fn refusal(body: &[u8]) -> ServerRefusal {
+pub(super) fn parse_refusal(body: &[u8]) -> ServerRefusal {
     let mut refusal = ServerRefusal::default();
     for field in body.split(|byte| *byte == 0) {
         let Some((letter, text)) = field.split_first() else {
@@ -145,7 +147,7 @@ impl RowMessages {
         let wants_more = loop {
             let rest = have.get(at..).unwrap_or_default();
             if self.left == 0 {
-                match head(rest) {
+                match peek_header(rest) {
                     Some((b'd', length)) => (self.left, at) = (length, at + HEAD),
                     Some(_) => break false,
                     None => break true,
@@ -217,18 +219,18 @@ mod tests {
         let whole = message(b'Z', b"I");
         let mut have = BytesMut::new();
         for byte in &whole {
-            assert_eq!(take(&mut have), Ok(None));
+            assert_eq!(take_message(&mut have), Ok(None));
             have.extend_from_slice(&[*byte]);
         }
         let ready = (MessageKind::Ready, Bytes::from_static(b"I"));
-        assert_eq!(take(&mut have), Ok(Some(ready)));
+        assert_eq!(take_message(&mut have), Ok(Some(ready)));
         assert!(have.is_empty());
     }
 
     #[test]
     fn what_is_no_message_is_refused() {
         let mut have = BytesMut::from(b"HTTP/1.1 400 Bad Request".as_slice());
-        assert!(take(&mut have).is_err());
+        assert!(take_message(&mut have).is_err());
     }
 
     #[test]
@@ -237,16 +239,16 @@ mod tests {
             0, 3, 0, 0, 0, 2, b'a', b'b', 0xFF, 0xFF, 0xFF, 0xFF, 0, 0, 0, 0,
         ];
         let values = vec!["ab".to_owned(), String::new(), String::new()];
-        assert_eq!(row(&whole), Some(values));
+        assert_eq!(parse_row(&whole), Some(values));
         for length in 0..whole.len() {
-            assert_eq!(row(whole.get(..length).unwrap()), None, "{length}");
+            assert_eq!(parse_row(whole.get(..length).unwrap()), None, "{length}");
         }
     }
 
     #[test]
     fn a_refusal_tells_everything() {
         let body = b"SERROR\0C42501\0Mno\0Hask somebody\0\0";
-        let refusal = refusal(body);
+        let refusal = parse_refusal(body);
         assert_eq!(refusal.to_string(), "no (42501); hint: ask somebody");
     }
 }

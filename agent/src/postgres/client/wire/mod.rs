@@ -39,42 +39,42 @@ pub enum WireError {
     #[error("a statement or a setting holds a zero byte")]
     ZeroByte,
     /// No connection could be made.
-    #[error("no connection to {place}")]
+    #[error("no connection to {address}")]
     Unreachable {
         /// Which server.
-        place: String,
+        address: String,
         /// Why not.
         source: io::Error,
     },
     /// It was not ready in time.
-    #[error("{place} was not ready for a query within {} s", within.as_secs())]
+    #[error("{address} was not ready for a query within {} s", within.as_secs())]
     TimedOut {
         /// Which server.
-        place: String,
+        address: String,
         /// How long it was waited for.
         within: Duration,
     },
     /// The connection broke.
-    #[error("the connection to {place} broke")]
+    #[error("the connection to {address} broke")]
     Lost {
         /// Which server.
-        place: String,
+        address: String,
         /// Why.
         source: io::Error,
     },
     /// It said no.
-    #[error("{place} refused: {refusal}")]
+    #[error("{address} refused: {refusal}")]
     Refused {
         /// Which server.
-        place: String,
+        address: String,
         /// Its words.
         refusal: ServerRefusal,
     },
     /// It said something that doesn't fit.
-    #[error("{place} answered {found}")]
+    #[error("{address} answered {found}")]
     Unexpected {
         /// Which server.
-        place: String,
+        address: String,
         /// What.
         found: String,
     },
@@ -83,7 +83,7 @@ pub enum WireError {
 /// One connection, which waits for a query.
 pub(in crate::postgres) struct Wire {
     link: Box<dyn Link>,
-    place: String,
+    address: String,
     /// What has come and wasn't read yet.
     have: BytesMut,
     /// Where the rows of a copy stand.
@@ -100,13 +100,13 @@ impl Wire {
         words: &ConnectionOptions,
         more: &[(&str, &str)],
     ) -> Result<Wire, WireError> {
-        let place = link::place(words);
+        let address = link::describe_server(words);
         let seconds = words.get("connect_timeout").and_then(|s| s.parse().ok());
         let within = Duration::from_secs(seconds.unwrap_or(CONNECT_S));
         let opened = async {
             let mut wire = Wire {
-                link: link::open(words, &place).await?,
-                place: place.clone(),
+                link: link::open_link(words, &address).await?,
+                address: address.clone(),
                 have: BytesMut::new(),
                 rows: RowMessages::default(),
             };
@@ -114,7 +114,7 @@ impl Wire {
             Ok(wire)
         };
         let opened = tokio::time::timeout(within, opened).await;
-        opened.unwrap_or(Err(WireError::TimedOut { place, within }))
+        opened.unwrap_or(Err(WireError::TimedOut { address, within }))
     }
 
     async fn log_in(
@@ -151,17 +151,17 @@ impl Wire {
         &mut self,
         text: &str,
     ) -> Result<Vec<Vec<String>>, WireError> {
-        self.ask(text).await?;
-        self.answer().await
+        self.send_query(text).await?;
+        self.read_rows().await
     }
 
     /// The rows of the next statements that were asked.
-    pub(in crate::postgres) async fn answer(&mut self) -> Result<Vec<Vec<String>>, WireError> {
+    pub(in crate::postgres) async fn read_rows(&mut self) -> Result<Vec<Vec<String>>, WireError> {
         let mut rows = Vec::new();
         loop {
             match self.next().await? {
                 (MessageKind::Row, body) => {
-                    let row = message::row(&body);
+                    let row = message::parse_row(&body);
                     rows.push(row.ok_or_else(|| self.unexpected("a row that is cut short"))?);
                 }
                 (MessageKind::Ready, _) => return Ok(rows),
@@ -173,7 +173,7 @@ impl Wire {
 
     /// Sends statements, whose answers are read later. Several may be on their way: the server
     /// answers them one after the other.
-    pub(in crate::postgres) async fn ask(&mut self, text: &str) -> Result<(), WireError> {
+    pub(in crate::postgres) async fn send_query(&mut self, text: &str) -> Result<(), WireError> {
         let mut query = BytesMut::new();
         frontend::query(text, &mut query).map_err(|_| WireError::ZeroByte)?;
         self.send(&query).await
@@ -195,7 +195,7 @@ impl Wire {
 
     /// The next rows of the copy, in its own format, many at once; they may end within one. `None`
     /// when the server has said that these were all.
-    pub(in crate::postgres) async fn copied(&mut self) -> Result<Option<Bytes>, WireError> {
+    pub(in crate::postgres) async fn read_copy_data(&mut self) -> Result<Option<Bytes>, WireError> {
         let mut rows = BytesMut::with_capacity(CHUNK);
         while self.rows.pass_on(&mut self.have, &mut rows, CHUNK) {
             self.read().await?;
@@ -218,7 +218,7 @@ impl Wire {
     /// One message.
     async fn next(&mut self) -> Result<(MessageKind, Bytes), WireError> {
         loop {
-            match message::take(&mut self.have) {
+            match message::take_message(&mut self.have) {
                 Ok(Some(message)) => return Ok(message),
                 Ok(None) => self.read().await?,
                 Err(found) => return Err(self.unexpected(found)),
@@ -245,19 +245,19 @@ impl Wire {
     }
 
     fn lost(&self, source: io::Error) -> WireError {
-        let place = self.place.clone();
-        WireError::Lost { place, source }
+        let address = self.address.clone();
+        WireError::Lost { address, source }
     }
 
     fn refused(&self, body: &[u8]) -> WireError {
-        let place = self.place.clone();
-        let refusal = message::refusal(body);
-        WireError::Refused { place, refusal }
+        let address = self.address.clone();
+        let refusal = message::parse_refusal(body);
+        WireError::Refused { address, refusal }
     }
 
     fn unexpected(&self, found: &str) -> WireError {
         WireError::Unexpected {
-            place: self.place.clone(),
+            address: self.address.clone(),
             found: found.to_owned(),
         }
     }

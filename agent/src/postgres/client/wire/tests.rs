@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::clock::Clocks;
-use crate::postgres::client::conninfo::{Remote, words};
+use crate::postgres::client::conninfo::{Remote, parse_keywords};
 use crate::trust::{Authority, Credentials};
 use pgaa_core::ids::{ClusterId, NodeId};
 use tempfile::TempDir;
@@ -90,17 +90,17 @@ async fn copy(wanted: NodeId, own_ca: bool, answer: Vec<u8>) -> Result<Vec<u8>, 
         ca: &files.ca,
     };
     let string = remote.conninfo().unwrap();
-    let mut wire = Wire::connect(&words(&string), &[("options", "-c jit=off")]).await?;
-    wire.ask("COPY t TO STDOUT").await?;
+    let mut wire = Wire::connect(&parse_keywords(&string), &[("options", "-c jit=off")]).await?;
+    wire.send_query("COPY t TO STDOUT").await?;
     wire.copy_begins().await?;
     let mut rows = Vec::new();
-    while let Some(some) = wire.copied().await? {
+    while let Some(some) = wire.read_copy_data().await? {
         rows.extend_from_slice(&some);
     }
     let said = served.await.unwrap();
-    let said = String::from_utf8_lossy(&said);
-    assert!(said.contains("user\0pgaa\0database\0shop\0options\0-c jit=off\0\0"));
-    assert!(said.ends_with("COPY t TO STDOUT\0"));
+    let text = String::from_utf8_lossy(&said);
+    assert!(text.contains("user\0pgaa\0database\0shop\0options\0-c jit=off\0\0"));
+    assert!(text.ends_with("COPY t TO STDOUT\0"));
     Ok(rows)
 }
 

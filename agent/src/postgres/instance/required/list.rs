@@ -24,17 +24,17 @@ impl<'a> List<'a> {
 
     /// With everything that is needed.
     pub fn complete(mut self) -> RequiredSettings {
-        self.replication();
-        self.module();
-        self.sizes();
-        self.pglogical();
-        self.durability();
-        self.writes();
-        self.logging();
-        self.wal();
-        self.certificates();
-        self.addresses();
-        self.parameters();
+        self.add_replication();
+        self.add_module();
+        self.add_sizes();
+        self.add_pglogical();
+        self.add_durability();
+        self.add_writes();
+        self.add_logging();
+        self.add_wal();
+        self.add_certificates();
+        self.add_addresses();
+        self.add_parameters();
         self.needed
     }
 
@@ -59,7 +59,7 @@ impl<'a> List<'a> {
             .fold(in_files.to_owned(), |list, it| with_library(&list, it))
     }
 
-    fn parameters(&mut self) {
+    fn add_parameters(&mut self) {
         let is_written =
             |name: &String| self.needed.item(name).is_some_and(|it| it.value.is_some());
         let rest = self
@@ -88,7 +88,7 @@ impl<'a> List<'a> {
     }
 
     /// A setting that has to have this value.
-    fn exactly(&mut self, name: &'static str, value: &str, reason: &str) {
+    fn require_exactly(&mut self, name: &'static str, value: &str, reason: &str) {
         self.add(
             name,
             Some(value.to_owned()),
@@ -134,9 +134,9 @@ impl<'a> List<'a> {
         });
     }
 
-    fn replication(&mut self) {
-        self.exactly("wal_level", "logical", "logical replication needs it");
-        self.exactly(
+    fn add_replication(&mut self) {
+        self.require_exactly("wal_level", "logical", "logical replication needs it");
+        self.require_exactly(
             "track_commit_timestamp",
             "on",
             "last-update-wins compares commit timestamps",
@@ -158,7 +158,7 @@ impl<'a> List<'a> {
     }
 
     /// Appends the server module to the preloaded libraries. It is no part of their rule: a node works without it.
-    fn module(&mut self) {
+    fn add_module(&mut self) {
         self.needed.module = Some(self.inputs.module.clone());
         let Ok(path) = self.inputs.module else { return };
         let mut items = self.needed.items.iter_mut();
@@ -175,7 +175,7 @@ impl<'a> List<'a> {
     }
 
     /// Sized for `max_nodes` (N), so that a node that joins later costs no restart.
-    fn sizes(&mut self) {
+    fn add_sizes(&mut self) {
         let policy = &self.inputs.settings.policy;
         let nodes = u32::from(policy.max_nodes.max(policy.expect).max(2));
         let others = nodes - 1;
@@ -206,13 +206,13 @@ impl<'a> List<'a> {
         );
     }
 
-    fn pglogical(&mut self) {
-        self.exactly(
+    fn add_pglogical(&mut self) {
+        self.require_exactly(
             "pglogical.conflict_resolution",
             "last_update_wins",
             "applies while the server module isn't loaded; the agent applies cluster.conflict_resolution afterwards",
         );
-        self.exactly(
+        self.require_exactly(
             "pglogical.synchronous_commit",
             "off",
             "with it on, apply is three times slower; after a crash the peers' slots send the changes again",
@@ -220,9 +220,9 @@ impl<'a> List<'a> {
     }
 
     /// Commits that wait for other nodes (`durability.copies`).
-    fn durability(&mut self) {
+    fn add_durability(&mut self) {
         let spool_mb = self.inputs.settings.policy.durability.spool_mb;
-        self.exactly(
+        self.require_exactly(
             "pgaa.max_spool_size",
             &spool_mb.to_string(),
             "durability.spool_mb",
@@ -234,7 +234,7 @@ impl<'a> List<'a> {
         if let Some(set) = theirs.filter(|set| !set.value.trim().is_empty()) {
             let why = format!(
                 "synchronous_standby_names is set at {}; it stays as it is, and durability.copies has no effect",
-                set.place()
+                set.location()
             );
             let remedy = "remove it there, then run pgaa-agent provision";
             self.note("durability", why, remedy);
@@ -251,16 +251,16 @@ impl<'a> List<'a> {
         } else {
             "applied"
         };
-        self.exactly("pgaa.confirm", confirm, "durability.confirm");
+        self.require_exactly("pgaa.confirm", confirm, "durability.confirm");
         if self.inputs.settings.policy.durability.strict {
-            self.exactly(
+            self.require_exactly(
                 "pgaa.strict_copies",
                 "on",
                 "a commit whose wait is cancelled must not return",
             );
         }
         let standbys = self.inputs.standbys;
-        self.exactly(
+        self.require_exactly(
             "synchronous_standby_names",
             standbys,
             "the nodes that commits currently wait for",
@@ -268,20 +268,20 @@ impl<'a> List<'a> {
     }
 
     /// Who writes only on the home (`[writes]`). In the file, so that it holds from the server's start.
-    fn writes(&mut self) {
+    fn add_writes(&mut self) {
         let settings = self.inputs.settings;
         if !settings.writes.has_lease() {
             return;
         }
         let why = "the server module refuses writes unless this node is the home";
-        self.exactly("pgaa.home_database", &settings.policy.database, why);
+        self.require_exactly("pgaa.home_database", &settings.policy.database, why);
         match settings.writes.roles() {
-            None => self.exactly("pgaa.home_only", "on", why),
+            None => self.require_exactly("pgaa.home_only", "on", why),
             Some(roles) => {
                 let quoted = roles
                     .iter()
                     .map(|role| format!("\"{}\"", role.replace('"', "\"\"")));
-                self.exactly(
+                self.require_exactly(
                     "pgaa.home_roles",
                     &quoted.collect::<Vec<_>>().join(","),
                     why,
@@ -291,7 +291,7 @@ impl<'a> List<'a> {
     }
 
     /// Debian and container runtimes rotate a server's log. Elsewhere it would grow without end, unless the operator has configured it.
-    fn logging(&mut self) {
+    fn add_logging(&mut self) {
         let is_by_hand = LOGGING
             .iter()
             .any(|name| self.foreign_value(name).is_some());
@@ -302,14 +302,14 @@ impl<'a> List<'a> {
             return;
         }
         let why = "a file for each day of the week, so that the log doesn't grow without end";
-        self.exactly("logging_collector", "on", why);
-        self.exactly("log_filename", "postgresql-%a.log", why);
-        self.exactly("log_rotation_size", "0", why);
-        self.exactly("log_truncate_on_rotation", "on", why);
+        self.require_exactly("logging_collector", "on", why);
+        self.require_exactly("log_filename", "postgresql-%a.log", why);
+        self.require_exactly("log_rotation_size", "0", why);
+        self.require_exactly("log_truncate_on_rotation", "on", why);
     }
 
-    fn wal(&mut self) {
-        self.archive();
+    fn add_wal(&mut self) {
+        self.add_archive();
         let policy = &self.inputs.settings.policy.slots;
         let wanted = guard::backstop_limit_bytes(policy, &self.inputs.disk);
         let written = self.inputs.backstop_bytes;
@@ -327,7 +327,7 @@ impl<'a> List<'a> {
         // Below a minute, large transactions are cut off and sent again for ever.
         let theirs = self
             .foreign_value("wal_sender_timeout")
-            .and_then(milliseconds);
+            .and_then(parse_milliseconds);
         let short = theirs.is_some_and(|ms| ms != 0 && ms < SENDER_TIMEOUT_MS_MIN);
         self.add(
             "wal_sender_timeout",
@@ -337,16 +337,16 @@ impl<'a> List<'a> {
         );
     }
 
-    fn archive(&mut self) {
+    fn add_archive(&mut self) {
         let theirs = ["archive_command", "archive_library"]
             .into_iter()
             .find_map(|name| {
                 let assigned = self.foreign(name)?;
                 (!matches!(assigned.value.trim(), "" | "/bin/true"))
-                    .then(|| (name, assigned.place()))
+                    .then(|| (name, assigned.location()))
             });
-        if let Some((name, place)) = theirs {
-            let why = format!("{name} is set at {place}; it stays as it is");
+        if let Some((name, address)) = theirs {
+            let why = format!("{name} is set at {address}; it stays as it is");
             self.note(
                 "backups",
                 why,
@@ -366,21 +366,21 @@ impl<'a> List<'a> {
             "so that this node can own the backups later without a restart",
         );
         let Some(command) = self.inputs.archive else {
-            self.exactly(
+            self.require_exactly(
                 "archive_command",
                 DISCARD_COMMAND,
                 "this node doesn't archive while another node owns the backups",
             );
             return;
         };
-        self.exactly(
+        self.require_exactly(
             "archive_command",
             command,
             "this node owns the backups, or hands them over",
         );
         let timeout_s = self.inputs.settings.backup.archive_timeout_s;
         if timeout_s > 0 && self.foreign_value("archive_timeout").is_none() {
-            self.exactly(
+            self.require_exactly(
                 "archive_timeout",
                 &timeout_s.to_string(),
                 "the longest time before a change's WAL is archived",
@@ -388,7 +388,7 @@ impl<'a> List<'a> {
         }
     }
 
-    fn certificates(&mut self) {
+    fn add_certificates(&mut self) {
         let tls = self.inputs.tls;
         let cert = self.foreign("ssl_cert_file");
         let theirs =
@@ -400,34 +400,37 @@ impl<'a> List<'a> {
             .foreign("ssl")
             .filter(|set| is_on(&set.value) && cert.is_none());
         if let Some(set) = theirs.or(their_ca).or(by_default) {
-            let why = format!("PostgreSQL has a certificate of its own ({})", set.place());
+            let why = format!(
+                "PostgreSQL has a certificate of its own ({})",
+                set.location()
+            );
             let remedy = "nodes recognise one another by the mesh's certificates: remove ssl_cert_file, \
                 ssl_key_file and ssl_ca_file there, then run pgaa-agent provision";
             self.note("certificates", why, remedy);
             return;
         }
-        self.exactly("ssl", "on", "nodes talk to one another over TLS only");
-        self.exactly(
+        self.require_exactly("ssl", "on", "nodes talk to one another over TLS only");
+        self.require_exactly(
             "ssl_cert_file",
             &tls.certificate.to_string_lossy(),
             "this node's certificate",
         );
-        self.exactly("ssl_key_file", &tls.key.to_string_lossy(), "its key");
-        self.exactly(
+        self.require_exactly("ssl_key_file", &tls.key.to_string_lossy(), "its key");
+        self.require_exactly(
             "ssl_ca_file",
             &tls.ca.to_string_lossy(),
             "the CA that signs the members' certificates",
         );
     }
 
-    fn addresses(&mut self) {
+    fn add_addresses(&mut self) {
         let settings = self.inputs.settings;
         if let Some(set) = self.foreign("listen_addresses") {
             let local = |address: &String| {
                 matches!(address.as_str(), "localhost" | "::1") || address.starts_with("127.")
             };
             if split_list(&set.value).iter().all(local) && !settings.network.listen.is_loopback() {
-                let why = format!("listen_addresses = '{}' ({})", set.value, set.place());
+                let why = format!("listen_addresses = '{}' ({})", set.value, set.location());
                 self.note(
                     "replication",
                     why,
@@ -441,33 +444,33 @@ impl<'a> List<'a> {
             } else {
                 "*".to_owned()
             };
-            self.exactly(
+            self.require_exactly(
                 "listen_addresses",
                 &value,
                 "other nodes connect to this one",
             );
         }
-        self.port();
-        self.socket();
+        self.add_port();
+        self.add_socket();
     }
 
-    fn port(&mut self) {
+    fn add_port(&mut self) {
         let wanted = self.inputs.settings.postgres.port.to_string();
         match self.foreign("port") {
             Some(set) if set.value == wanted => {}
             Some(set) => {
-                let why = format!("port = {} ({})", set.value, set.place());
+                let why = format!("port = {} ({})", set.value, set.location());
                 self.note(
                     "replication",
                     why,
                     "set postgres.port in /etc/pgaa/agent.toml to the same",
                 );
             }
-            None => self.exactly("port", &wanted, "as configured for pgaa-agent"),
+            None => self.require_exactly("port", &wanted, "as configured for pgaa-agent"),
         }
     }
 
-    fn socket(&mut self) {
+    fn add_socket(&mut self) {
         let wanted = self
             .inputs
             .settings
@@ -489,7 +492,7 @@ impl<'a> List<'a> {
                 let why = format!(
                     "unix_socket_directories = '{}' ({})",
                     set.value,
-                    set.place()
+                    set.location()
                 );
                 self.note(
                     "agent",
@@ -497,7 +500,7 @@ impl<'a> List<'a> {
                     "set postgres.socket_dir in /etc/pgaa/agent.toml to one of them",
                 );
             }
-            None => self.exactly(
+            None => self.require_exactly(
                 "unix_socket_directories",
                 &wanted,
                 "as configured for pgaa-agent",
@@ -571,7 +574,7 @@ pub(super) fn is_on(value: &str) -> bool {
 }
 
 /// A time setting whose plain unit is the millisecond.
-pub(super) fn milliseconds(value: &str) -> Option<i64> {
+pub(super) fn parse_milliseconds(value: &str) -> Option<i64> {
     let value = value.trim();
     let digits = value
         .find(|c: char| !c.is_ascii_digit())

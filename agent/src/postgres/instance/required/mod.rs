@@ -53,7 +53,7 @@ impl Rule {
     /// The same for a value as a file has it.
     #[must_use]
     pub fn allows(&self, written: &str) -> bool {
-        let number = || list::milliseconds(written).map(|it| it.to_string());
+        let number = || list::parse_milliseconds(written).map(|it| it.to_string());
         match self {
             Rule::OneOf(_) => self.holds(written) || list::is_on(written) && self.holds("on"),
             Rule::AtLeast(_) | Rule::AtLeastOrZero(_) => number().is_none_or(|it| self.holds(&it)),
@@ -157,6 +157,6 @@ pub struct SettingInputs<'a> {
 
 /// Lists what is needed.
 #[must_use]
-pub fn needed(inputs: SettingInputs<'_>) -> RequiredSettings {
+pub fn required_settings(inputs: SettingInputs<'_>) -> RequiredSettings {
     list::List::new(inputs).complete()
 }

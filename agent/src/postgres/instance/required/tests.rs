@@ -45,7 +45,7 @@ fn with_all(
     output_plugins: Option<&str>,
     backstop_bytes: Option<u64>,
 ) -> RequiredSettings {
-    let lines = super::super::conf::parse(foreign)
+    let lines = super::super::conf::parse_assignments(foreign)
         .into_iter()
         .map(|(line, name, value)| {
             (
@@ -57,7 +57,7 @@ fn with_all(
                 },
             )
         });
-    needed(SettingInputs {
+    required_settings(SettingInputs {
         requires_module: false,
         parameters: &Default::default(),
         module: &Err(ModuleProblem::NotShipped("15".to_owned())),

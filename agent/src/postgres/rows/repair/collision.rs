@@ -170,7 +170,7 @@ impl<'a> ConflictingRowSearch<'a> {
         error: &SqlError,
     ) -> Result<RepairOutcome, SqlError> {
         // An application has taken the value while the loser was removed.
-        if error.retry()
+        if error.is_transient()
             || error.has_conflicting_row() && repair.right.is_none() && winner_of(repair).is_some()
         {
             return Ok(RepairOutcome::Raced);
