@@ -8,7 +8,7 @@ thread_local! {
     static IS_REPORTED: Cell<bool> = const { Cell::new(false) };
 }
 
-pub fn report(activity: String) {
+pub fn report_activity(activity: String) {
     IS_REPORTED.set(!activity.is_empty());
     let activity = CString::new(activity).unwrap_or_default();
     // SAFETY: PostgreSQL copies the string. The parameter is a variable of this process.
@@ -18,8 +18,8 @@ pub fn report(activity: String) {
     }
 }
 
-pub fn clear() {
+pub fn clear_activity() {
     if IS_REPORTED.get() {
-        report(String::new());
+        report_activity(String::new());
     }
 }

@@ -67,17 +67,17 @@ fn replace_worker(old: i32, new: i32) {
 }
 
 /// Call it before the worker applies a message.
-pub fn watch() {
+pub fn start_timer() {
     TIMER.get().inspect(|timer| timer.start(TICK_MS));
 }
 
 /// Call it before the worker sleeps without a lock wait, so that the timer doesn't wake it.
-pub fn pause() {
+pub fn pause_timer() {
     TIMER.get().inspect(|timer| timer.stop());
 }
 
 extern "C-unwind" fn on_tick() {
-    let Some(own) = lock_waits::own() else {
+    let Some(own) = lock_waits::own_wait() else {
         return;
     };
     if WAIT_START.swap(own.since, Relaxed) != own.since {
@@ -90,7 +90,7 @@ extern "C-unwind" fn on_tick() {
     }
     // Only its own check makes autovacuum release a table.
     let mut must_check = own.awaits_relation;
-    for other in lock_waits::all().filter(|other| other.pid != own.pid) {
+    for other in lock_waits::all_waiters().filter(|other| other.pid != own.pid) {
         if is_worker(&other) && !is_younger(other.xid, own.xid) {
             must_check = true;
         } else if !is_worker(&other) || ticks >= YOUNGER_WORKERS_FROM {

@@ -4,7 +4,7 @@ use super::retry::Failures;
 use super::transaction::{self, Step};
 use crate::mesh::json::{self, Json};
 use crate::mesh::{anomalies, worker};
-use crate::pg::{self, Call, bytes};
+use crate::pg::{self, Call, copy_bytes};
 use pgrx::pg_sys::{self, XactEvent};
 use pgrx::{PGRXSharedMemory, PgLwLock, pg_guard, pg_shmem_init};
 use std::cell::Cell;
@@ -47,7 +47,7 @@ static ERRORS: PgLwLock<Errors> = unsafe { PgLwLock::new(c"pgaa apply errors") }
 
 /// What this worker knows of its subscription's errors.
 #[derive(Clone, Copy, Default)]
-struct Past {
+struct FailureHistory {
     /// The subscription's origin. A relayed transaction has another one.
     stream_origin: u16,
     failed: (u64, Failures),
@@ -57,7 +57,7 @@ struct Past {
 }
 
 thread_local! {
-    static PAST: Cell<Past> = Cell::default();
+    static PAST: Cell<FailureHistory> = Cell::default();
 }
 
 #[expect(unexpected_cfgs, reason = "in pgrx's macro")]
@@ -74,7 +74,7 @@ pub fn install() {
     pg::on_transaction(|event| {
         let past = PAST.get();
         if past.stream_origin == 0 {
-            PAST.set(Past {
+            PAST.set(FailureHistory {
                 stream_origin: worker::remote_commit().origin,
                 ..past
             });
@@ -86,10 +86,10 @@ pub fn install() {
 }
 
 /// Call it once in an apply worker of the mesh.
-pub fn watch() {
+pub fn watch_errors() {
     let source = (
-        pg::database().into(),
-        worker::subscription().unwrap_or(0),
+        pg::database_oid().into(),
+        worker::subscription_id().unwrap_or(0),
         true,
     );
     let last = ERRORS
@@ -99,7 +99,7 @@ pub fn watch() {
         .find(|it| it.source == source)
         .map(|it| (it.failed, it.at, it.is_queue_full));
     if let Some((failed, at, is_queue_full)) = last {
-        PAST.set(Past {
+        PAST.set(FailureHistory {
             failed,
             is_queue_full,
             last_error_at: Some(at),
@@ -120,7 +120,7 @@ extern "C-unwind" fn on_exit(code: c_int, _argument: pg_sys::Datum) {
 }
 
 /// How often earlier workers have failed at the transaction with this commit.
-pub fn count(commit_lsn: u64) -> Failures {
+pub fn count_earlier(commit_lsn: u64) -> Failures {
     let (failed_lsn, count) = PAST.get().failed;
     if failed_lsn == commit_lsn {
         count
@@ -143,7 +143,7 @@ pub fn was_queue_full() -> bool {
 
 /// A change has raised an error that was caught.
 pub fn note_refusal() {
-    PAST.set(Past {
+    PAST.set(FailureHistory {
         last_error_at: Some(pg::now()),
         ..PAST.get()
     });
@@ -165,14 +165,14 @@ pub fn note_message(error: &pg_sys::ErrorData) {
     let is_error = (pg_sys::PGERROR as c_int..pg_sys::PANIC as c_int).contains(&error.elevel);
     // SAFETY: copies a variable of this process.
     let can_lock = is_error && !unsafe { pg_sys::proc_exit_inprogress };
-    let Some(subscription) = can_lock.then(worker::subscription).flatten() else {
+    let Some(subscription) = can_lock.then(worker::subscription_id).flatten() else {
         return;
     };
     if worker::applies_for_mesh() {
-        anomalies::note();
+        anomalies::count_one();
     }
     // SAFETY: the name is null or terminated.
-    let function = unsafe { bytes(error.funcname) };
+    let function = unsafe { copy_bytes(error.funcname) };
     let (sqlstate, is_raised) = (
         pg::sqlstate(error.sqlerrcode),
         function == pg::RAISE.as_bytes(),
@@ -183,7 +183,7 @@ pub fn note_message(error: &pg_sys::ErrorData) {
             step: current.step.clone()?,
             commit_lsn: current.commit_lsn,
             xid: current.xid,
-            count: current.failures.with(&sqlstate, is_raised, at_commit),
+            count: current.failures.with_error(&sqlstate, is_raised, at_commit),
             relayed_end: current
                 .mark
                 .as_ref()
@@ -194,17 +194,17 @@ pub fn note_message(error: &pg_sys::ErrorData) {
     let is_retried_at_once = failed
         .as_ref()
         .is_some_and(|it| it.count.retries_at_once(&sqlstate));
-    PAST.set(Past {
+    PAST.set(FailureHistory {
         is_retried_at_once,
         ..PAST.get()
     });
     let (source, at) = (
-        (pg::database().into(), subscription, failed.is_some()),
+        (pg::database_oid().into(), subscription, failed.is_some()),
         pg::now(),
     );
     // Escapes can make a text six times as long.
     let texts = [TEXT_BYTES_MAX, TEXT_BYTES_MAX / 8].into_iter();
-    let mut texts = texts.map(|max| describe(error, subscription, at, failed.as_ref(), max));
+    let mut texts = texts.map(|max| describe_error(error, subscription, at, failed.as_ref(), max));
     let json = texts
         .find(|json| json.len() <= JSON_BYTES_MAX)
         .unwrap_or_default();
@@ -222,7 +222,7 @@ pub fn note_message(error: &pg_sys::ErrorData) {
 }
 
 /// As the agent's `Failure`.
-fn describe(
+fn describe_error(
     error: &pg_sys::ErrorData,
     subscription: u32,
     at: pg_sys::TimestampTz,
@@ -231,7 +231,7 @@ fn describe(
 ) -> Json {
     let short = |text: &[u8]| json::text(text.get(..text_bytes_max).unwrap_or(text));
     // SAFETY: the texts are null or terminated.
-    let [message, detail] = [error.message, error.detail].map(|text| unsafe { bytes(text) });
+    let [message, detail] = [error.message, error.detail].map(|text| unsafe { copy_bytes(text) });
     let mut fields = vec![
         ("logged", json::time(at)),
         ("subscription", json::plain(subscription)),
@@ -281,7 +281,7 @@ fn describe(
 #[pg_guard]
 pub extern "C-unwind" fn apply_errors(_call: Call) -> pg_sys::Datum {
     pg::require_superuser();
-    let database = pg::database().to_u32();
+    let database = pg::database_oid().to_u32();
     let errors = {
         let errors = ERRORS.share();
         let here = errors

@@ -25,15 +25,16 @@ const ROUNDS_MAX: usize = 8;
 /// The changes that violate a deferrable constraint, by their index in the batch.
 type Violations = BTreeMap<usize, Reason>;
 
-/// Writes a change, now or at the next [`flush`].
-pub fn write(change: Change) {
-    let is_batched =
-        transaction::with(|current| current.failures.total > 0 || !current.batch.is_empty());
+/// Writes a change, now or at the next [`flush_batch`].
+pub fn write_batched(change: Change) {
+    let is_batched = transaction::with_current(|current| {
+        current.failures.total > 0 || !current.batch.is_empty()
+    });
     if !is_batched && !failure::is_recent() {
         write_or_refuse(&change);
         return conflicts::store_if_many();
     }
-    let is_full = transaction::with(|current| {
+    let is_full = transaction::with_current(|current| {
         let is_checked = current.failures.checks_indexes_early();
         let (changes_max, bytes_max) = if is_checked {
             CHECKED_BATCH_MAX
@@ -45,14 +46,14 @@ pub fn write(change: Change) {
         current.batch.len() >= changes_max || current.batch_bytes >= bytes_max
     });
     if is_full {
-        flush(false);
+        flush_batch(false);
     }
 }
 
 /// Writes the batch. Call it before anything else that the transaction does; `is_last` before its commit.
-pub fn flush(is_last: bool) {
-    executors::release();
-    let (batch, failures) = transaction::with(|current| {
+pub fn flush_batch(is_last: bool) {
+    executors::release_all();
+    let (batch, failures) = transaction::with_current(|current| {
         current.batch_bytes = 0;
         (take(&mut current.batch), current.failures)
     });
@@ -64,7 +65,7 @@ pub fn flush(is_last: bool) {
     }
     // An earlier check could refuse rows that a later change makes valid.
     let checks = is_last || failures.checks_indexes_early();
-    if let Err(error) = attempt(&batch, checks) {
+    if let Err(error) = attempt_batch(&batch, checks) {
         raise_unless_refused(&error);
         if !checks || !write_around_violations(&batch) {
             batch.iter().for_each(|change| write_alone(change, checks));
@@ -98,18 +99,18 @@ fn write_around_violations(batch: &[Change]) -> bool {
 fn write_except(batch: &[Change], refused: &Violations) -> Violations {
     let mut first_entries = Vec::new();
     for (index, change) in batch.iter().enumerate() {
-        first_entries.push(deferred::count());
+        first_entries.push(deferred::pending_count());
         match refused.get(&index) {
-            Some(reason) => refuse(change, reason),
+            Some(reason) => refuse_change(change, reason),
             None => write_alone(change, false),
         }
     }
     let mut found = Violations::new();
     for (index, first) in first_entries.into_iter().enumerate().rev() {
-        if deferred::count() > first
+        if deferred::pending_count() > first
             && let Err(error) = pg::in_subtransaction(|| deferred::check_since(first))
         {
-            transaction::with(|current| current.step = Some(batch[index].step()));
+            transaction::with_current(|current| current.step = Some(batch[index].step()));
             raise_unless_refused(&error);
             deferred::forget_since(first);
             // The increments of a refused change keep the row's old values, which another change has taken.
@@ -120,39 +121,39 @@ fn write_except(batch: &[Change], refused: &Violations) -> Violations {
 }
 
 fn write_alone(change: &Change, checks: bool) {
-    if let Err(error) = attempt(std::slice::from_ref(change), checks) {
+    if let Err(error) = attempt_batch(std::slice::from_ref(change), checks) {
         raise_unless_refused(&error);
         failure::note_refusal();
-        refuse(change, &error);
+        refuse_change(change, &error);
     }
 }
 
 fn write_or_refuse(change: &Change) {
-    transaction::with(|current| current.step = Some(change.step()));
+    transaction::with_current(|current| current.step = Some(change.step()));
     match writer::write_arrived(change) {
         Outcome::Settled | Outcome::Moved(_) => {}
         Outcome::Missing => refusal::keep_unapplied(change),
-        Outcome::Replaced => refusal::relay(change),
+        Outcome::Replaced => refusal::log_for_relay(change),
         Outcome::Collided(reason) if stops_at_collision() => reason.raise(),
-        Outcome::Collided(reason) => refuse(change, &reason),
+        Outcome::Collided(reason) => refuse_change(change, &reason),
     }
 }
 
 /// The increments of a merged row count even if its other columns are refused: no repair could add them later.
-fn refuse(change: &Change, reason: &Reason) {
+fn refuse_change(change: &Change, reason: &Reason) {
     let rest = refusal::split_increments(change).and_then(|(increments, rest)| {
-        let written = attempt(&[increments], false);
+        let written = attempt_batch(&[increments], false);
         written
             .inspect_err(raise_unless_refused)
             .ok()
             .map(|()| rest)
     });
-    refusal::record(rest.as_ref().unwrap_or(change), reason);
+    refusal::record_refusal(rest.as_ref().unwrap_or(change), reason);
 }
 
 /// Writes all of the changes or none.
-fn attempt(changes: &[Change], checks: bool) -> Result<(), CaughtError> {
-    let unchecked = deferred::count();
+fn attempt_batch(changes: &[Change], checks: bool) -> Result<(), CaughtError> {
+    let unchecked = deferred::pending_count();
     all_or_nothing(|| {
         changes.iter().for_each(write_or_refuse);
         if checks {
@@ -162,7 +163,7 @@ fn attempt(changes: &[Change], checks: bool) -> Result<(), CaughtError> {
 }
 
 fn all_or_nothing(work: impl FnOnce()) -> Result<(), CaughtError> {
-    let (records, unchecked) = (conflicts::count(), deferred::count());
+    let (records, unchecked) = (conflicts::pending_count(), deferred::pending_count());
     let written = pg::in_subtransaction(work);
     if written.is_err() {
         conflicts::forget_since(records);
@@ -174,7 +175,7 @@ fn all_or_nothing(work: impl FnOnce()) -> Result<(), CaughtError> {
 fn raise_unless_refused(error: &CaughtError) {
     let (sqlstate, failures) = (
         error.sqlstate(),
-        transaction::with(|current| current.failures),
+        transaction::with_current(|current| current.failures),
     );
     let stops = !failures.refuses_row(&sqlstate, error.is_raised) && !is_skipped()
         || retry::is_collision(&sqlstate) && stops_at_collision();
@@ -190,6 +191,6 @@ fn stops_at_collision() -> bool {
 
 /// Has `conflict skip-transaction` named this transaction?
 fn is_skipped() -> bool {
-    let commit_lsn = transaction::with(|current| current.commit_lsn);
-    own_table::local(c"skipped_commit") == Some(commit_lsn as usize)
+    let commit_lsn = transaction::with_current(|current| current.commit_lsn);
+    own_table::read_local_column(c"skipped_commit") == Some(commit_lsn as usize)
 }

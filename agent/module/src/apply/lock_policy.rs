@@ -18,7 +18,7 @@ const EXEMPT: [NodeTag; 3] = [
 ];
 
 /// Runs a utility statement. An error may jump over this frame; the rollback then restores the setting.
-pub fn limit(tag: NodeTag, run: impl FnOnce()) {
+pub fn limit_lock_waits(tag: NodeTag, run: impl FnOnce()) {
     // SAFETY: copies a variable of this process.
     let is_limited = (1..=WAIT_MS_MAX).contains(&unsafe { pg_sys::LockTimeout });
     if !worker::applies_for_mesh() || is_limited || EXEMPT.contains(&tag) {
@@ -33,5 +33,5 @@ pub fn limit(tag: NodeTag, run: impl FnOnce()) {
 #[pgrx::pg_guard]
 extern "C-unwind" fn set_timeout() {
     let value = CString::new(WAIT_MS_MAX.to_string()).unwrap_or_default();
-    pg::set(c"lock_timeout", &value, pg_sys::GucAction::GUC_ACTION_SAVE);
+    pg::set_parameter(c"lock_timeout", &value, pg_sys::GucAction::GUC_ACTION_SAVE);
 }

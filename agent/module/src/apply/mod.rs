@@ -29,10 +29,10 @@ use pgrx::pg_sys::XactEvent;
 pub fn install() {
     deadlock::install();
     pg::on_transaction(|event| {
-        if event == XactEvent::XACT_EVENT_PRE_COMMIT && worker::recognise() {
+        if event == XactEvent::XACT_EVENT_PRE_COMMIT && worker::detect_apply_worker() {
             arrival::install();
             deadlock::register_worker();
-            failure::watch();
+            failure::watch_errors();
             local_writes::begin_tracking();
             mesh_settings::watch_reloads();
         }
@@ -47,7 +47,7 @@ pub fn install() {
 
 /// A listener that stays in a transaction fills the queue. That must not stop the stream, and `status` reports it.
 fn drop_notifications_without_room() {
-    if transaction::with(|current| current.failures.total > 0)
+    if transaction::with_current(|current| current.failures.total > 0)
         || pg::notifications::queue_usage() > 0.5
     {
         pg::notifications::discard();

@@ -6,30 +6,30 @@ use crate::mesh::own_function::{call_with, own_function};
 use crate::pg::scratch::Scratch;
 use crate::pg::{self, CaughtError, OpenRelation};
 use crate::rows::shape::Shape;
-use crate::rows::{RowText, encode, merge, message};
+use crate::rows::{RowText, encode_row, merge, message};
 use pgrx::pg_sys::{self, TEXTARRAYOID, TEXTOID};
 use std::ffi::CString;
 
 /// The error that the change has raised, or would raise.
 pub type Reason = CaughtError;
 
-pub fn record(change: &Change, reason: &Reason) {
+pub fn record_refusal(change: &Change, reason: &Reason) {
     conflicts::note_refused(change, shape_of(change).as_ref(), reason);
-    relay(change);
+    log_for_relay(change);
 }
 
 /// A relay passes on what a transaction has written here. This adds a change that has had another effect, or none.
-pub fn relay(change: &Change) {
+pub fn log_for_relay(change: &Change) {
     // SAFETY: the values have the types of the columns, and nothing of them is kept.
     unsafe {
         Scratch::new(c"pgaa relayed change").run(|| {
-            let old = encode(change.old.as_ref().unwrap_or(&RowText::new()));
-            let name = pg::text(&change.table);
+            let old = encode_row(change.old.as_ref().unwrap_or(&RowText::new()));
+            let name = pg::text_datum(&change.table);
             message::emit([
                 Some(false.into()),
                 Some(name),
                 Some(old),
-                change.new.as_ref().map(encode),
+                change.new.as_ref().map(encode_row),
             ]);
         });
     }
@@ -37,14 +37,14 @@ pub fn relay(change: &Change) {
 
 /// Keeps a change that has found no row in a table without a key. The agent retries it.
 pub fn keep_unapplied(change: &Change) {
-    relay(change);
+    log_for_relay(change);
     // SAFETY: the arguments have these types, and the function returns nothing.
     unsafe {
         Scratch::new(c"pgaa unapplied change").run(|| {
             let [old, new] = [&change.old, &change.new]
-                .map(|row| encode(row.as_ref().unwrap_or(&RowText::new())));
+                .map(|row| encode_row(row.as_ref().unwrap_or(&RowText::new())));
             let function = own_function(c"keep_unapplied", &[TEXTOID, TEXTARRAYOID, TEXTARRAYOID]);
-            call_with(function, &[pg::text(&change.table), old, new]);
+            call_with(function, &[pg::text_datum(&change.table), old, new]);
         });
     }
 }
@@ -52,7 +52,7 @@ pub fn keep_unapplied(change: &Change) {
 /// Splits an update of a merged table into its increments and the rest, if it has both.
 pub fn split_increments(change: &Change) -> Option<(Change, Change)> {
     let (old, new) = change.old.as_ref().zip(change.new.as_ref())?;
-    merge::rules(change.oid).filter(|_| change.is_message && new.len() > old.len())?;
+    merge::rules_of(change.oid).filter(|_| change.is_message && new.len() > old.len())?;
     let shape = shape_of(change)?;
     let is_key = |name: &CString| shape.key_names().any(|key| key == name.as_bytes());
     let is_counter = |name: &CString| !is_key(name) && old.iter().any(|(it, _)| it == name);

@@ -41,7 +41,7 @@ impl Failures {
 
     /// Counts another error.
     #[must_use]
-    pub fn with(self, sqlstate: &str, is_raised: bool, at_commit: bool) -> Failures {
+    pub fn with_error(self, sqlstate: &str, is_raised: bool, at_commit: bool) -> Failures {
         let is_fault =
             self.refuses_row(sqlstate, is_raised) && (at_commit || !is_in(sqlstate, &WAITING));
         Failures {
@@ -92,7 +92,7 @@ mod tests {
 
     fn after(times: u32, sqlstate: &str, at_commit: bool) -> Failures {
         (0..times).fold(Failures::NONE, |all, _| {
-            all.with(sqlstate, false, at_commit)
+            all.with_error(sqlstate, false, at_commit)
         })
     }
 

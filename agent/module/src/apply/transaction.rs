@@ -118,7 +118,7 @@ thread_local! {
 }
 
 /// `work` must not call into PostgreSQL, which may call back.
-pub fn with<T>(work: impl FnOnce(&mut ApplyTransaction) -> T) -> T {
+pub fn with_current<T>(work: impl FnOnce(&mut ApplyTransaction) -> T) -> T {
     CURRENT.with_borrow_mut(work)
 }
 
@@ -131,11 +131,11 @@ pub fn try_with<T>(work: impl FnOnce(&mut ApplyTransaction) -> Option<T>) -> Opt
 
 /// Is the one writer its author? Then a row that the author had not seen is of a late commit.
 pub fn is_of_home() -> bool {
-    with(|current| matches!(current.lateness, Lateness::OfHome))
+    with_current(|current| matches!(current.lateness, Lateness::OfHome))
 }
 
 /// Starts the local transaction, unless it is open. pglogical commits it.
-pub fn open() {
+pub fn ensure_open() {
     // SAFETY: as pglogical's ensure_transaction().
     unsafe {
         // Since PostgreSQL 16 the rollback of a subtransaction advances the origin to this. pglogical sets it again to commit.

@@ -24,12 +24,12 @@ pub fn install() {
     );
     if ROOT.get().is_some() {
         // SAFETY: runs once, in the postmaster's only thread.
-        unsafe { (*pg::resource_manager(pg_sys::RmgrIds::RM_TBLSPC_ID)).rm_redo = Some(redo) };
+        unsafe { (*pg::resource_manager(pg_sys::RmgrIds::RM_TBLSPC_ID)).rm_redo = Some(redo_hook) };
     }
 }
 
 #[pg_guard]
-unsafe extern "C-unwind" fn redo(reader: *mut pg_sys::XLogReaderState) {
+unsafe extern "C-unwind" fn redo_hook(reader: *mut pg_sys::XLogReaderState) {
     // SAFETY: the reader has decoded a record of a tablespace, which begins with its OID. The new data outlives its replay.
     unsafe {
         let record = (*reader).record;
@@ -37,7 +37,7 @@ unsafe extern "C-unwind" fn redo(reader: *mut pg_sys::XLogReaderState) {
             return pg_sys::tblspc_redo(reader);
         }
         let original = (*record).main_data;
-        if let Some(mut data) = relocate(original.cast::<u32>().read()) {
+        if let Some(mut data) = relocate_tablespace(original.cast::<u32>().read()) {
             (*record).main_data = data.as_mut_ptr().cast();
             pg_sys::tblspc_redo(reader);
             (*record).main_data = original;
@@ -46,7 +46,7 @@ unsafe extern "C-unwind" fn redo(reader: *mut pg_sys::XLogReaderState) {
 }
 
 /// Creates the tablespace's directory, and returns an `xl_tblspc_create_rec` that names it. `None` if the backup has brought it.
-fn relocate(oid: u32) -> Option<Vec<u8>> {
+fn relocate_tablespace(oid: u32) -> Option<Vec<u8>> {
     let root = ROOT.get()?;
     if Path::new(&format!("pg_tblspc/{oid}")).exists() {
         return None;

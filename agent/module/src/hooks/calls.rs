@@ -26,7 +26,7 @@ pub fn install() {
 }
 
 unsafe extern "C-unwind" fn needs_hook(function: pg_sys::Oid) -> bool {
-    event_triggers::is_users(function) || confine::is_watched(function) || native::replacement(function).is_some()
+    event_triggers::is_users(function) || confine::is_watched(function) || native::find_replacement(function).is_some()
 // SAFETY: passes the call on.
 || unsafe { NEXT_NEEDS_HOOK.is_some_and(|next| next(function)) }
 }
@@ -45,9 +45,9 @@ unsafe extern "C-unwind" fn around_call(
     };
     if event == FmgrHookEventType::FHET_START {
         // Each one wraps the result of the previous one.
-        native::replace(function);
-        confine::wrap(function);
-        event_triggers::wrap(function);
+        native::replace_body(function);
+        confine::wrap_function(function);
+        event_triggers::wrap_trigger(function);
     }
 }
 
@@ -56,7 +56,7 @@ unsafe extern "C-unwind" fn on_message(message: *mut pg_sys::ErrorData) {
     let message = unsafe { &mut *message };
     copies::note_message(message);
     failure::note_message(message);
-    gate::amend(message);
+    gate::amend_rejection(message);
     origin::note_message(message);
     // SAFETY: passes the call on.
     unsafe { NEXT_MESSAGE.map(|next| next(message)) };

@@ -4,7 +4,9 @@
 //! fire. Tables of an upgraded mesh have one until the agent has dropped it.
 
 use crate::pg;
-use crate::rows::internal_trigger::{KEEP_NEWER, hide, only_ours_precede_updates, send_last};
+use crate::rows::internal_trigger::{
+    KEEP_NEWER, hide_triggers, only_ours_precede_updates, send_last,
+};
 use crate::session::statement::{queried, snapshot};
 use crate::session::{builtins, home};
 use pgrx::pg_sys;
@@ -28,21 +30,21 @@ pub fn install() {
     // SAFETY: runs once, in the postmaster's only thread.
     unsafe {
         NEXT = pg_sys::ExecutorStart_hook;
-        pg_sys::ExecutorStart_hook = Some(start);
+        pg_sys::ExecutorStart_hook = Some(start_hook);
         NEXT_RUN = pg_sys::ExecutorRun_hook;
-        pg_sys::ExecutorRun_hook = Some(run);
+        pg_sys::ExecutorRun_hook = Some(run_hook);
     }
 }
 
 /// Functions such as `nextval()` refuse to write only when they run.
-unsafe extern "C-unwind" fn run(
+unsafe extern "C-unwind" fn run_hook(
     query: *mut pg_sys::QueryDesc,
     direction: pg_sys::ScanDirection::Type,
     count: u64,
     #[cfg(not(feature = "pg18"))] once: bool,
 ) {
     // SAFETY: passes the call on. This frame owns nothing, so an error may jump over it.
-    home::explaining(|| unsafe {
+    home::with_home_hint(|| unsafe {
         snapshot::with_active(query, || {
             NEXT_RUN.unwrap_or(standard_ExecutorRun)(
                 query,
@@ -55,24 +57,24 @@ unsafe extern "C-unwind" fn run(
     });
 }
 
-unsafe extern "C-unwind" fn start(query: *mut pg_sys::QueryDesc, flags: c_int) {
+unsafe extern "C-unwind" fn start_hook(query: *mut pg_sys::QueryDesc, flags: c_int) {
     // SAFETY: this frame owns nothing, so an error may jump over it, and nothing below panics. The list holds the
     // statement's ResultRelInfos, each with its own copy of the table's triggers.
     unsafe {
-        home::fence();
-        queried::note(&*(*query).plannedstmt);
-        snapshot::renew(query);
+        home::fence_writes();
+        queried::note_plan(&*(*query).plannedstmt);
+        snapshot::renew_snapshot(query);
         home::displaced::check_query(query);
         builtins::without_jit_if_wrapped((*(*query).plannedstmt).jitFlags != 0, || {
             snapshot::with_active(query, || {
-                home::explaining(|| NEXT.unwrap_or(standard_ExecutorStart)(query, flags));
+                home::with_home_hint(|| NEXT.unwrap_or(standard_ExecutorStart)(query, flags));
             });
         });
         let state = (*query).estate.as_ref();
-        for cell in state.map_or(&[][..], |it| pg::cells(it.es_opened_result_relations)) {
+        for cell in state.map_or(&[][..], |it| pg::list_cells(it.es_opened_result_relations)) {
             let target = cell.ptr_value.cast::<pg_sys::ResultRelInfo>();
             if let Some(triggers) = (*target).ri_TrigDesc.as_mut() {
-                hide(triggers, &[KEEP_NEWER]);
+                hide_triggers(triggers, &[KEEP_NEWER]);
                 send_last(triggers);
                 let is_update = (*query).operation == pg_sys::CmdType::CMD_UPDATE
                     && !(*(*query).plannedstmt).hasModifyingCTE;

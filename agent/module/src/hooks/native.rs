@@ -11,7 +11,7 @@ use crate::session::builtins::Function;
 use crate::session::statement;
 use pgrx::{pg_guard, pg_sys};
 
-fn named(name: &[u8]) -> Option<Function> {
+fn function_by_name(name: &[u8]) -> Option<Function> {
     Some(match name {
         b"apply_row_change" => writer::calls::apply_row_change,
         b"send_row_change" => crate::rows::send::send_row_change,
@@ -35,7 +35,7 @@ fn named(name: &[u8]) -> Option<Function> {
         b"unblock_index_builds" => crate::session::index_builds::unblock_index_builds,
         b"control_flow" => crate::session::flow::control_flow,
         b"catalog_changes" => crate::mesh::catalog_changes::catalog_changes,
-        b"receivers" => crate::mesh::streams::catalog::receivers,
+        b"receivers" => crate::mesh::streams::catalog::list_receivers,
         b"reconnect_receiver" => crate::mesh::streams::catalog::reconnect_receiver,
         b"has_gap" => crate::apply::continuity::has_gap,
         b"flush_wal" => crate::session::position::flush_wal,
@@ -43,7 +43,7 @@ fn named(name: &[u8]) -> Option<Function> {
         b"apply_errors" => crate::apply::failure::apply_errors,
         b"check_deferred" => crate::apply::deferred::check_deferred,
         b"defer_checks" => crate::apply::deferred::trigger::defer_checks,
-        b"replace_defer_trigger" => crate::apply::deferred::trigger::replace,
+        b"replace_defer_trigger" => crate::apply::deferred::trigger::replace_defer_trigger,
         b"freeze_copy" => crate::session::row_time::freeze_copy,
         b"run_as" => crate::session::run_as::run_as,
         b"describe_home" => crate::session::home::calls::describe_home,
@@ -56,7 +56,7 @@ fn named(name: &[u8]) -> Option<Function> {
         b"adopt_settings" => statement::calls::adopt_settings,
         b"close_statement" => statement::calls::close_statement,
         b"has_queried" => statement::queried::has_queried,
-        b"describe" => statement::calls::describe,
+        b"describe" => statement::calls::describe_statement,
         b"statement_depth" => statement::calls::statement_depth,
         b"statement_facts" => statement::calls::statement_facts,
         b"statement_settings" => statement::calls::statement_settings,
@@ -66,8 +66,8 @@ fn named(name: &[u8]) -> Option<Function> {
 }
 
 /// Makes a call run the module's code, if the function has a replacement.
-pub fn replace(function: &mut pg_sys::FmgrInfo) {
-    if let Some(native) = replacement(function.fn_oid) {
+pub fn replace_body(function: &mut pg_sys::FmgrInfo) {
+    if let Some(native) = find_replacement(function.fn_oid) {
         // SAFETY: `Call` has the layout of the pointer that PostgreSQL passes.
         function.fn_addr = unsafe { std::mem::transmute::<Function, pg_sys::PGFunction>(native) };
     }
@@ -75,9 +75,9 @@ pub fn replace(function: &mut pg_sys::FmgrInfo) {
 
 /// In another database any role can create a schema with our name. So the function must belong to a superuser.
 #[pg_guard]
-pub extern "C-unwind" fn replacement(function: pg_sys::Oid) -> Option<Function> {
+pub extern "C-unwind" fn find_replacement(function: pg_sys::Oid) -> Option<Function> {
     let row = Procedure::find(function)?;
-    named(row.name().to_bytes())
+    function_by_name(row.name().to_bytes())
         .filter(|_| row.pronamespace == worker::own_schema() && pg::is_superuser(row.proowner))
 }
 

@@ -26,13 +26,13 @@ pub fn install() {
     // SAFETY: runs once, in the postmaster's only thread.
     unsafe {
         NEXT = pg_sys::shmem_request_hook;
-        pg_sys::shmem_request_hook = Some(check);
+        pg_sys::shmem_request_hook = Some(check_libraries);
     }
 }
 
 /// This hook is the first after all libraries are loaded.
 #[pg_guard]
-extern "C-unwind" fn check() {
+extern "C-unwind" fn check_libraries() {
     // SAFETY: passes the call on. An error here ends the postmaster.
     unsafe { NEXT.map(|next| next()) };
     arrival::check_pglogical();

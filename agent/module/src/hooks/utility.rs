@@ -29,11 +29,11 @@ pub fn install() {
     // SAFETY: runs once, in the postmaster's only thread.
     unsafe {
         NEXT = pg_sys::ProcessUtility_hook;
-        pg_sys::ProcessUtility_hook = Some(run);
+        pg_sys::ProcessUtility_hook = Some(utility_hook);
     }
 }
 
-unsafe extern "C-unwind" fn run(
+unsafe extern "C-unwind" fn utility_hook(
     planned: *mut pg_sys::PlannedStmt,
     text: *const c_char,
     read_only: bool,
@@ -54,10 +54,10 @@ unsafe extern "C-unwind" fn run(
     if is_top_level {
         crate::session::copies::note_top_level(Some(tree.tag()));
     }
-    confine::statements::check(tree);
+    confine::statements::check_statement(tree);
     scaffolding::guard::check_statement(tree);
     // SAFETY: the same. After an error the rollback removes the statement from the stack.
-    let entered = unsafe { statement::stack::enter(planned, text, context) };
+    let entered = unsafe { statement::stack::enter_statement(planned, text, context) };
     let tag = tree.tag();
     // SAFETY: passes the call on, with the statement or a copy of it. This frame owns nothing, so an error may jump over it.
     let next = || unsafe {
@@ -73,10 +73,12 @@ unsafe extern "C-unwind" fn run(
         )
     };
     // SAFETY: the statement or its copy outlives this call.
-    if !scaffolding::tablespaces::replace(unsafe { Tree::new((*entered.planned).utilityStmt) }) {
-        lock_policy::limit(tag, || home::explaining(next));
+    if !scaffolding::tablespaces::intercept_statement(unsafe {
+        Tree::new((*entered.planned).utilityStmt)
+    }) {
+        lock_policy::limit_lock_waits(tag, || home::with_home_hint(next));
     }
-    statement::stack::leave(entered);
+    statement::stack::leave_statement(entered);
     if is_top_level {
         crate::session::copies::note_top_level(None);
     }

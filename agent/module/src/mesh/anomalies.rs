@@ -3,7 +3,7 @@
 //! The agent reads the count as the parameter `pgaa.anomalies`. Only whether it changes matters.
 
 use super::worker;
-use crate::pg::{bytes, parameters};
+use crate::pg::{copy_bytes, parameters};
 use pgrx::{
     GucContext, GucFlags, GucRegistry, GucSetting, PgAtomic, pg_guard, pg_shmem_init, pg_sys,
 };
@@ -39,16 +39,17 @@ pub fn install() {
     );
     // SAFETY: runs once, in the postmaster's only thread. The parameter is a string.
     unsafe {
-        let is_ours =
-            |parameter: &*mut pg_sys::config_generic| bytes((**parameter).name) == NAME.to_bytes();
+        let is_ours = |parameter: &*mut pg_sys::config_generic| {
+            copy_bytes((**parameter).name) == NAME.to_bytes()
+        };
         if let Some(parameter) = parameters::all().into_iter().find(is_ours) {
-            (*parameter.cast::<pg_sys::config_string>()).show_hook = Some(show);
+            (*parameter.cast::<pg_sys::config_string>()).show_hook = Some(show_hook);
         }
     }
 }
 
 /// Counts one. It precedes the commit, so whoever sees the stream's new position sees the new count.
-pub fn note() {
+pub fn count_one() {
     COUNT.get().fetch_add(1, Ordering::SeqCst);
 }
 
@@ -56,12 +57,12 @@ pub fn note() {
 #[pg_guard]
 pub extern "C-unwind" fn note_if_applying() {
     if worker::applies_for_mesh() {
-        note();
+        count_one();
     }
 }
 
 #[pg_guard]
-extern "C-unwind" fn show() -> *const c_char {
+extern "C-unwind" fn show_hook() -> *const c_char {
     // SAFETY: the postmaster may have no shared memory yet. The copy lives in the caller's memory context.
     unsafe {
         let count = if pg_sys::IsUnderPostmaster {

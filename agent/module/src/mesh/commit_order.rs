@@ -39,7 +39,7 @@ impl<const N: usize> Ring<N> {
     fn newest_first(&self) -> impl Iterator<Item = &Entry> {
         (self.count.saturating_sub(N)..self.count)
             .rev()
-            .map(|place| &self.entries[place % N])
+            .map(|index| &self.entries[index % N])
     }
 }
 
@@ -143,17 +143,17 @@ mod tests {
                 (vec![0, 1, 2, 3, 4], code, CommitOrder::<16>::EMPTY);
             while !left.is_empty() {
                 let count = left.len();
-                let place: usize = left.remove(code % count);
+                let index: usize = left.remove(code % count);
                 code /= count;
-                order.note_own(times[place], place as u64 + 1, 0);
+                order.note_own(times[index], index as u64 + 1, 0);
             }
             for seen in 1..=times.len() {
                 let until = *times[..seen].iter().max().unwrap();
-                for (place, at) in times.into_iter().enumerate() {
+                for (index, at) in times.into_iter().enumerate() {
                     let follows = order
                         .follows(Commit { at, origin: 0 }, seen as u64)
                         .unwrap();
-                    assert_eq!(at <= until && !follows, place < seen, "{at} at {seen}");
+                    assert_eq!(at <= until && !follows, index < seen, "{at} at {seen}");
                 }
             }
         }
@@ -162,7 +162,7 @@ mod tests {
     #[test]
     fn what_was_not_kept_is_unknown() {
         let mut order = CommitOrder::<2>::EMPTY;
-        (1..=3).for_each(|place| _ = order.note_own(place, place as u64, 100));
+        (1..=3).for_each(|index| _ = order.note_own(index, index as u64, 100));
         let follows = |at, position| order.follows(Commit { at, origin: 0 }, position);
         assert_eq!(
             [follows(1, 0), follows(3, 0), follows(1, 2)],

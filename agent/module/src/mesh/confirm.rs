@@ -26,6 +26,6 @@ pub fn install() {
     );
 }
 
-pub fn get() -> Confirm {
+pub fn current_mode() -> Confirm {
     CONFIRM.get()
 }

@@ -87,25 +87,26 @@ pub fn install() {
     pg_shmem_init!(FLOW = Flow::default());
 }
 
-pub fn shared() -> &'static Flow {
+pub fn shared_state() -> &'static Flow {
     FLOW.get()
 }
 
 impl Flow {
     /// The senders whose limits are in force.
-    pub fn limiting(&self, now_us: u64) -> impl Iterator<Item = &Sender> {
+    pub fn limiting_senders(&self, now_us: u64) -> impl Iterator<Item = &Sender> {
         let has_limit = self.limited_until_us.load(Relaxed) > now_us;
         let senders = self.senders.iter().take_while(move |_| has_limit);
         senders.filter(move |it| it.until_us.load(Relaxed) > now_us)
     }
 
     /// Of those, the one with the lowest.
-    pub fn slowest(&self, now_us: u64) -> Option<&Sender> {
-        self.limiting(now_us).min_by_key(|it| it.rate.load(Relaxed))
+    pub fn slowest_sender(&self, now_us: u64) -> Option<&Sender> {
+        self.limiting_senders(now_us)
+            .min_by_key(|it| it.rate.load(Relaxed))
     }
 
     /// The place in the log of the commit with this number.
-    pub fn logged(&self, number: u64) -> &LoggedCommit {
+    pub fn logged_commit(&self, number: u64) -> &LoggedCommit {
         &self.log[(number % LOGGED_MAX) as usize]
     }
 }

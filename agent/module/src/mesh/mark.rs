@@ -67,20 +67,20 @@ pub struct Mark {
     pub relayed: Option<Relayed>,
 }
 
-fn print(text: &mut String, numbers: impl IntoIterator<Item = u64>) {
+fn print_numbers(text: &mut String, numbers: impl IntoIterator<Item = u64>) {
     for number in numbers {
         let _ = write!(text, "{number:x} ");
     }
 }
 
-fn numbers(section: &str) -> Option<Vec<u64>> {
+fn parse_numbers(section: &str) -> Option<Vec<u64>> {
     let words = section.split_ascii_whitespace();
     words
         .map(|word| u64::from_str_radix(word, 16).ok())
         .collect()
 }
 
-fn pairs(numbers: &[u64]) -> Option<Vec<(Node, u64)>> {
+fn parse_pairs(numbers: &[u64]) -> Option<Vec<(Node, u64)>> {
     let pair = |pair: &[u64]| Some((Node::try_from(*pair.first()?).ok()?, *pair.get(1)?));
     numbers.chunks(2).map(pair).collect()
 }
@@ -92,14 +92,14 @@ fn print_provenance(text: &mut String, provenance: Option<&Provenance>) {
         positions,
     }) = provenance
     {
-        print(text, [authorship.commit_lsn, authorship.xid.into()]);
-        print(
+        print_numbers(text, [authorship.commit_lsn, authorship.xid.into()]);
+        print_numbers(
             text,
             seen.iter()
                 .flat_map(|(node, at)| [u64::from(*node), at.cast_unsigned()]),
         );
         // An older module reads only the first pair of each node, and relays all.
-        print(
+        print_numbers(
             text,
             positions
                 .iter()
@@ -110,12 +110,12 @@ fn print_provenance(text: &mut String, provenance: Option<&Provenance>) {
 
 /// The outer `None` stands for a malformed section.
 fn parse_provenance(section: &str) -> Option<Option<Provenance>> {
-    let numbers = numbers(section)?;
+    let numbers = parse_numbers(section)?;
     let [commit_lsn, xid, seen @ ..] = numbers.as_slice() else {
         return numbers.is_empty().then_some(None);
     };
     let mut nodes = BTreeSet::new();
-    let (seen, positions): (Vec<_>, _) = pairs(seen)?
+    let (seen, positions): (Vec<_>, _) = parse_pairs(seen)?
         .into_iter()
         .partition(|(node, _)| nodes.insert(*node));
     Some(Some(Provenance {
@@ -135,8 +135,8 @@ impl Mark {
     /// It ends in `;` unless it is relayed, which `pgaa.receive_mark()` relies on.
     pub fn text(&self) -> String {
         let mut text = String::with_capacity(128);
-        print(&mut text, [self.reached]);
-        print(
+        print_numbers(&mut text, [self.reached]);
+        print_numbers(
             &mut text,
             self.after
                 .iter()
@@ -151,7 +151,7 @@ impl Mark {
             end,
         }) = self.relayed
         {
-            print(&mut text, [author.into(), previous, end]);
+            print_numbers(&mut text, [author.into(), previous, end]);
         }
         text
     }
@@ -159,9 +159,9 @@ impl Mark {
     pub fn parse(text: &str) -> Option<Mark> {
         let (head, rest) = text.split_once(';')?;
         let (provenance, relayed) = rest.split_once(';')?;
-        let head = numbers(head)?;
+        let head = parse_numbers(head)?;
         let (reached, after) = head.split_first()?;
-        let relayed = match *numbers(relayed)? {
+        let relayed = match *parse_numbers(relayed)? {
             [] => None,
             [author, previous, end] => Some(Relayed {
                 author: Node::try_from(author).ok()?,
@@ -172,7 +172,7 @@ impl Mark {
         };
         Some(Mark {
             reached: *reached,
-            after: pairs(after)?,
+            after: parse_pairs(after)?,
             provenance: parse_provenance(provenance)?,
             relayed,
         })
@@ -182,7 +182,7 @@ impl Mark {
 impl Receipt {
     pub fn text(&self) -> String {
         let mut text = String::with_capacity(128);
-        print(&mut text, [self.author.into(), self.previous]);
+        print_numbers(&mut text, [self.author.into(), self.previous]);
         text.push(';');
         print_provenance(&mut text, self.provenance.as_ref());
         text
@@ -190,7 +190,7 @@ impl Receipt {
 
     pub fn parse(text: &str) -> Option<Receipt> {
         let (head, provenance) = text.split_once(';')?;
-        let (author, previous) = *pairs(&numbers(head)?)?.first()?;
+        let (author, previous) = *parse_pairs(&parse_numbers(head)?)?.first()?;
         Some(Receipt {
             author,
             previous,
@@ -200,7 +200,7 @@ impl Receipt {
 }
 
 /// The value that [`parse_request`] reads.
-pub fn request(authors: impl Iterator<Item = (Node, u64)>) -> String {
+pub fn format_request(authors: impl Iterator<Item = (Node, u64)>) -> String {
     authors.fold(VERSION.to_owned(), |text, (node, position)| {
         format!("{text},{node:08x}.{position:x}")
     })
@@ -209,7 +209,7 @@ pub fn request(authors: impl Iterator<Item = (Node, u64)>) -> String {
 /// Reads the parameter `pgaa.stream` of a subscriber: the authors to relay, each with the position that it has of them.
 pub fn parse_request(text: &str) -> Option<Vec<(Node, u64)>> {
     let (version, authors) = text.split_once(',').unwrap_or((text, ""));
-    (version == VERSION).then(|| pairs(&numbers(&authors.replace([',', '.'], " "))?))?
+    (version == VERSION).then(|| parse_pairs(&parse_numbers(&authors.replace([',', '.'], " "))?))?
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ thread_local! {
 }
 
 /// For a process of the mesh, once it is connected: callbacks run in reverse order, so this one precedes the abort.
-pub fn guard() {
+pub fn install_guard() {
     IS_GUARDED.set(true);
     // SAFETY: the callback takes no argument, and the library is never unloaded.
     unsafe { pg_sys::before_shmem_exit(Some(on_exit), 0.into()) }

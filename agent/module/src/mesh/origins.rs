@@ -26,7 +26,7 @@ thread_local! {
 }
 
 /// The result of `pgaa.stream_origins()`; none before the agent has installed that.
-pub fn read() -> Vec<Origin> {
+pub fn read_origins() -> Vec<Origin> {
     // SAFETY: the function takes no argument and returns an int8[] without nulls.
     let numbers = pg::in_transaction(|| unsafe {
         let function = find_own_function(c"stream_origins", &[])?;
@@ -47,19 +47,19 @@ pub fn read() -> Vec<Origin> {
     all
 }
 
-fn cached(is_it: impl Fn(&Origin) -> bool) -> Option<Origin> {
+fn find_cached(is_it: impl Fn(&Origin) -> bool) -> Option<Origin> {
     KNOWN.with_borrow(|known| known.iter().copied().find(is_it))
 }
 
 pub fn by_number(number: u16) -> Option<Origin> {
     let is_it = |origin: &Origin| origin.number == number;
     let may_be_new = || pg::now().abs_diff(READ_AT.get()) > MISS_US;
-    cached(is_it).or_else(|| may_be_new().then(|| read().into_iter().find(is_it))?)
+    find_cached(is_it).or_else(|| may_be_new().then(|| read_origins().into_iter().find(is_it))?)
 }
 
 /// `None` if this node has no subscription to it. A waiver can end, so it is never taken from the cache.
 pub fn by_node(node: Node) -> Option<Origin> {
     let is_it = |origin: &Origin| origin.node == node;
-    let known = cached(is_it).filter(|origin| !origin.is_waived);
-    known.or_else(|| read().into_iter().find(is_it))
+    let known = find_cached(is_it).filter(|origin| !origin.is_waived);
+    known.or_else(|| read_origins().into_iter().find(is_it))
 }

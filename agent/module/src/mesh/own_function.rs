@@ -36,8 +36,8 @@ pub unsafe fn call_with(function: Oid, arguments: &[pg_sys::Datum]) -> Option<pg
     // SAFETY: the call has room for the arguments.
     unsafe {
         (*call).fncollation = pg_sys::DEFAULT_COLLATION_OID;
-        for (place, value) in arguments.iter().enumerate() {
-            (*(*call).args.as_mut_ptr().add(place)).value = *value;
+        for (index, value) in arguments.iter().enumerate() {
+            (*(*call).args.as_mut_ptr().add(index)).value = *value;
         }
         let body = (*(*call).flinfo).fn_addr?;
         let result =

@@ -18,7 +18,7 @@ fn open(name: &CStr, lock: u32) -> Option<OpenRelation> {
 }
 
 /// The newest value of a boolean or integer column of `pgaa.local`. Keeps no lock. Needs a transaction.
-pub fn local(column: &CStr) -> Option<usize> {
+pub fn read_local_column(column: &CStr) -> Option<usize> {
     let table = open(c"local", pg_sys::AccessShareLock)?;
     // SAFETY: a catalog lookup, which only reads the name.
     let number = unsafe { pg_sys::get_attnum(table.oid(), column.as_ptr()) };
@@ -27,7 +27,7 @@ pub fn local(column: &CStr) -> Option<usize> {
 }
 
 pub fn is_on(column: &CStr) -> bool {
-    local(column).is_some_and(|value| value != 0)
+    read_local_column(column).is_some_and(|value| value != 0)
 }
 
 /// Writes a message into the WAL. Only its insert is replicated, so it is deleted at once.
@@ -35,7 +35,7 @@ pub fn is_on(column: &CStr) -> bool {
 /// # Safety
 ///
 /// The values must have the types of the table's columns.
-pub unsafe fn emit(name: &CStr, message: &[Option<Datum>]) {
+pub unsafe fn insert_transient(name: &CStr, message: &[Option<Datum>]) {
     let table = open(name, pg_sys::RowExclusiveLock).map(OpenRelation::keep_lock);
     let Some(table) = table.filter(|table| table.column_count() == message.len()) else {
         pgrx::error!(
@@ -45,7 +45,7 @@ pub unsafe fn emit(name: &CStr, message: &[Option<Datum>]) {
     };
     // SAFETY: the caller's promise. The table has so many columns, and no index.
     let write =
-        || unsafe { insert_and_delete(&table, form(&table, message.iter().copied()).tuple()) };
+        || unsafe { insert_and_delete(&table, form_row(&table, message.iter().copied()).tuple()) };
     // The TOAST table needs a snapshot. None is active between two replicated rows, or just before a commit.
     // SAFETY: reads the state of this process.
     match unsafe { pg_sys::ActiveSnapshotSet() } {
@@ -91,7 +91,7 @@ pub extern "C-unwind" fn emit_message(call: Call) -> Datum {
 }
 
 /// Values and null flags, as PostgreSQL takes them.
-pub fn split(values: impl Iterator<Item = Option<Datum>>) -> (Vec<Datum>, Vec<bool>) {
+pub fn split_nulls(values: impl Iterator<Item = Option<Datum>>) -> (Vec<Datum>, Vec<bool>) {
     values
         .map(|value| (value.unwrap_or(0.into()), value.is_none()))
         .unzip()
@@ -102,8 +102,8 @@ pub fn split(values: impl Iterator<Item = Option<Datum>>) -> (Vec<Datum>, Vec<bo
 /// # Safety
 ///
 /// There must be one value for each column, of that column's type.
-pub unsafe fn form(table: &Relation, values: impl Iterator<Item = Option<Datum>>) -> Row<'_> {
-    let (mut values, mut nulls) = split(values);
+pub unsafe fn form_row(table: &Relation, values: impl Iterator<Item = Option<Datum>>) -> Row<'_> {
+    let (mut values, mut nulls) = split_nulls(values);
     let (columns, values, nulls) = (table.descriptor(), values.as_mut_ptr(), nulls.as_mut_ptr());
     // SAFETY: the caller's promise.
     unsafe { Row::new(table, pg_sys::heap_form_tuple(columns, values, nulls)) }
@@ -146,7 +146,7 @@ impl KeyedTable {
                 return Some(row);
             }
             // SAFETY: our tables are heaps.
-            let locked = unsafe { pg::lock_row(&self.0, row.place(), pg::RowLock::NoKeyUpdate) };
+            let locked = unsafe { pg::lock_row(&self.0, row.tuple_id(), pg::RowLock::NoKeyUpdate) };
             if locked.is_some() {
                 return locked;
             }
@@ -162,7 +162,7 @@ impl KeyedTable {
         let table = self.0.as_ptr();
         // SAFETY: the caller's promise. The table's only index is on a plain column.
         unsafe {
-            let tuple = form(&self.0, row.iter().copied()).tuple();
+            let tuple = form_row(&self.0, row.iter().copied()).tuple();
             match replaced {
                 Some(old) => {
                     pg_sys::CatalogTupleUpdate(table, &raw mut (*old.tuple()).t_self, tuple)

@@ -49,14 +49,14 @@ pub fn install() {
     // SAFETY: runs once, in the postmaster's only thread.
     unsafe {
         NEXT_REQUEST = pg_sys::shmem_request_hook;
-        pg_sys::shmem_request_hook = Some(request);
+        pg_sys::shmem_request_hook = Some(shmem_request_hook);
         NEXT_STARTUP = pg_sys::shmem_startup_hook;
-        pg_sys::shmem_startup_hook = Some(startup);
+        pg_sys::shmem_startup_hook = Some(shmem_startup_hook);
     }
 }
 
 #[pg_guard]
-extern "C-unwind" fn request() {
+extern "C-unwind" fn shmem_request_hook() {
     // SAFETY: the postmaster calls this where requests are allowed. An error there ends it.
     unsafe {
         if let Some(next) = NEXT_REQUEST {
@@ -67,7 +67,7 @@ extern "C-unwind" fn request() {
 }
 
 #[pg_guard]
-extern "C-unwind" fn startup() {
+extern "C-unwind" fn shmem_startup_hook() {
     // SAFETY: only the postmaster runs, also after a crash. Zeros are valid for all fields.
     unsafe {
         if let Some(next) = NEXT_STARTUP {
@@ -79,21 +79,22 @@ extern "C-unwind" fn startup() {
                 .cast();
         if !found {
             SHARED.write_bytes(0, 1);
-            (0..SIGNALS as u16).for_each(|origin| pg_sys::ConditionVariableInit(signal(origin)));
+            (0..SIGNALS as u16)
+                .for_each(|origin| pg_sys::ConditionVariableInit(condition_variable(origin)));
         }
     }
 }
 
-fn of(origin: u16) -> &'static OriginProgress {
+fn of_origin(origin: u16) -> &'static OriginProgress {
     // SAFETY: every process that connects to a database has the shared memory, and the fields are atomic.
     unsafe { &(*SHARED).origins[usize::from(origin)] }
 }
 
 pub fn commit_times(origin: u16) -> &'static CommitTimes {
-    &of(origin).times
+    &of_origin(origin).times
 }
 
-fn signal(origin: u16) -> *mut pg_sys::ConditionVariable {
+fn condition_variable(origin: u16) -> *mut pg_sys::ConditionVariable {
     // SAFETY: only computes an address in the shared memory.
     unsafe { &raw mut (*SHARED).signals[usize::from(origin) % SIGNALS] }
 }
@@ -104,97 +105,97 @@ fn applied_end() -> &'static AtomicU64 {
 }
 
 /// The origin's own position, which a commit in progress may have advanced.
-pub fn committed(origin: u16) -> u64 {
+pub fn committed_position(origin: u16) -> u64 {
     // SAFETY: the function takes its own locks.
     unsafe { pg_sys::replorigin_get_progress(origin, false) }
 }
 
 /// A new snapshot sees all transactions of the origin up to here.
-pub fn visible(origin: u16) -> u64 {
+pub fn visible_position(origin: u16) -> u64 {
     // In this order: a commit sets `committing` before it advances the origin.
-    let committed = committed(origin);
-    let visible = match of(origin).committing.load(SeqCst) {
+    let committed = committed_position(origin);
+    let visible = match of_origin(origin).committing.load(SeqCst) {
         0 => committed,
         before => committed.min(before - 1),
     };
-    visible.max(of(origin).reached.load(SeqCst))
+    visible.max(of_origin(origin).reached.load(SeqCst))
 }
 
-/// Once this server's WAL is on disk up to here, no crash takes back what [`visible`] has returned.
+/// Once this server's WAL is on disk up to here, no crash takes back what [`visible_position`] has returned.
 pub fn durable_at() -> u64 {
     applied_end().load(SeqCst)
 }
 
-/// Afterwards no crash takes back what [`visible`] has returned.
-pub fn flush() {
+/// Afterwards no crash takes back what [`visible_position`] has returned.
+pub fn flush_visible() {
     // SAFETY: the position is the end of a record, or 0.
     unsafe { pg_sys::XLogFlush(durable_at()) }
 }
 
 /// Only the holder of the origin calls it, and [`end_commit`] afterwards.
 pub fn begin_commit(origin: u16, before: u64) {
-    of(origin).committing.store(before + 1, SeqCst);
+    of_origin(origin).committing.store(before + 1, SeqCst);
 }
 
 /// `local_end`: the end of the commit record, or 0 after an abort.
 pub fn end_commit(origin: u16, local_end: u64) {
     applied_end().fetch_max(local_end, SeqCst);
-    of(origin).committing.store(0, SeqCst);
-    wake(origin);
+    of_origin(origin).committing.store(0, SeqCst);
+    wake_waiters(origin);
 }
 
-pub fn reach(origin: u16, position: u64) {
-    of(origin).reached.fetch_max(position, SeqCst);
-    wake(origin);
+pub fn advance_to(origin: u16, position: u64) {
+    of_origin(origin).reached.fetch_max(position, SeqCst);
+    wake_waiters(origin);
 }
 
 pub fn set_gap_end(origin: u16, position: u64) {
-    of(origin).gap_end.store(position, SeqCst);
+    of_origin(origin).gap_end.store(position, SeqCst);
 }
 
 /// A relay closes a gap by advancing the origin beyond it.
 pub fn has_gap(origin: u16) -> bool {
-    committed(origin) < of(origin).gap_end.load(SeqCst)
+    committed_position(origin) < of_origin(origin).gap_end.load(SeqCst)
 }
 
 /// Runs `wait`, during which progress of the origin sets this process's latch.
-pub fn listening<T>(origin: u16, wait: impl FnOnce() -> T) -> T {
+pub fn while_listening<T>(origin: u16, wait: impl FnOnce() -> T) -> T {
     // SAFETY: the variable is initialised. After an error the exit cancels the sleep.
-    unsafe { pg_sys::ConditionVariablePrepareToSleep(signal(origin)) };
+    unsafe { pg_sys::ConditionVariablePrepareToSleep(condition_variable(origin)) };
     let result = wait();
     // SAFETY: the same.
     unsafe { pg_sys::ConditionVariableCancelSleep() };
     result
 }
 
-pub fn wake(origin: u16) {
+pub fn wake_waiters(origin: u16) {
     // SAFETY: the variable is initialised, and the function raises no error.
-    unsafe { pg_sys::ConditionVariableBroadcast(signal(origin)) }
+    unsafe { pg_sys::ConditionVariableBroadcast(condition_variable(origin)) }
 }
 
 /// A worker is about to wait for this position.
 pub fn announce_wait(origin: u16, position: u64) {
-    of(origin).awaited.fetch_max(position, SeqCst);
-    wake(origin);
+    of_origin(origin).awaited.fetch_max(position, SeqCst);
+    wake_waiters(origin);
 }
 
 /// Waits until another worker waits for a position, for `time_ms` at most. Returns whether one does.
 pub fn await_waiter(origin: u16, position: u64, time_ms: i64) -> bool {
-    wait(origin, time_ms, || {
-        of(origin).awaited.load(SeqCst) >= position
+    wait_until(origin, time_ms, || {
+        of_origin(origin).awaited.load(SeqCst) >= position
     })
 }
 
 /// Waits until a position is visible, for `time_ms` at most. Returns whether it is.
 pub fn await_visible(origin: u16, position: u64, time_ms: i64) -> bool {
-    wait(origin, time_ms, || visible(origin) >= position)
+    wait_until(origin, time_ms, || visible_position(origin) >= position)
 }
 
-fn wait(origin: u16, time_ms: i64, condition: impl Fn() -> bool) -> bool {
+fn wait_until(origin: u16, time_ms: i64, condition: impl Fn() -> bool) -> bool {
     // SAFETY: the usual loop around a condition variable. After an error the abort cancels the sleep.
     unsafe {
         let start = pg::now();
-        pg_sys::ConditionVariablePrepareToSleep(signal(origin));
+        pg_sys::ConditionVariablePrepareToSleep(condition_variable(origin));
         let holds = loop {
             let left_ms = time_ms - (pg::now() - start).abs() / 1000;
             let holds = condition();
@@ -202,7 +203,11 @@ fn wait(origin: u16, time_ms: i64, condition: impl Fn() -> bool) -> bool {
                 break holds;
             }
             let timeout = left_ms.min(i32::MAX.into()) as c_long;
-            pg_sys::ConditionVariableTimedSleep(signal(origin), timeout, pg_sys::PG_WAIT_EXTENSION);
+            pg_sys::ConditionVariableTimedSleep(
+                condition_variable(origin),
+                timeout,
+                pg_sys::PG_WAIT_EXTENSION,
+            );
         };
         pg_sys::ConditionVariableCancelSleep();
         holds

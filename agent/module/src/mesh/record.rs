@@ -65,7 +65,7 @@ impl<'a> Record<'a> {
         };
         let prepared: u32 = parsed.twophase_xid.into();
         // An origin that another database has used and dropped may have the number of a later member.
-        let is_here = parsed.dbId == pg::database();
+        let is_here = parsed.dbId == pg::database_oid();
         Some(CommitRecord {
             origin: record.record_origin,
             xid: if prepared == 0 { self.xid() } else { prepared },
@@ -83,7 +83,8 @@ impl<'a> Record<'a> {
         // SAFETY: the record is a logical message, whose prefix is terminated.
         unsafe {
             let header = self.decoded().main_data.cast::<MessageHeader>();
-            ((*header).database == pg::database() && (*header).is_transactional).then_some(())?;
+            ((*header).database == pg::database_oid() && (*header).is_transactional)
+                .then_some(())?;
             let prefix = header.add(1).cast::<u8>();
             let content = std::slice::from_raw_parts(
                 prefix.add((*header).prefix_bytes),

@@ -39,7 +39,12 @@ pub struct Verdict {
 }
 
 /// A change replaces what its author had seen, whatever the times are. Otherwise the later commit wins.
-pub fn decide(action: Action, local: Age, was_seen: Option<bool>, remote: Commit) -> Verdict {
+pub fn resolve_conflict(
+    action: Action,
+    local: Age,
+    was_seen: Option<bool>,
+    remote: Commit,
+) -> Verdict {
     let (is_older, is_newer, origin) = match local {
         Age::Exact(it) => (it.at < remote.at, it.at > remote.at, Some(it.origin)),
         Age::NotAfter(at) => (at < remote.at, false, None),
@@ -89,7 +94,7 @@ mod tests {
 
     /// Whether it is applied, recorded and queued.
     fn outcome(action: Action, local: Age, was_seen: Option<bool>) -> [bool; 3] {
-        let verdict = decide(action, local, was_seen, REMOTE);
+        let verdict = resolve_conflict(action, local, was_seen, REMOTE);
         [verdict.applies, verdict.is_recorded, verdict.is_queued]
     }
 

@@ -50,7 +50,7 @@ extern "C-unwind" fn on_invalidation(_argument: pg_sys::Datum, _table: pg_sys::O
 }
 
 /// Rises whenever this process learns that a relation has changed.
-pub fn invalidations() -> u64 {
+pub fn invalidation_count() -> u64 {
     INVALIDATIONS.get()
 }
 
@@ -59,7 +59,7 @@ pub fn invalidations() -> u64 {
 /// # Safety
 ///
 /// The snapshot must be active or historic.
-pub unsafe fn read(snapshot: Snapshot) -> String {
+pub unsafe fn read_version(snapshot: Snapshot) -> String {
     let [log, key] = [c"schema_change", c"schema_change_pkey"]
         .map(|name| pg::relation_oid(worker::own_schema(), name));
     if log == pg_sys::InvalidOid {
@@ -73,7 +73,7 @@ pub unsafe fn read(snapshot: Snapshot) -> String {
         OpenRelation::if_exists(key, pg_sys::AccessShareLock).filter(|it| is_current(it))
     {
         // SAFETY: the caller's promise.
-        return describe(|below| unsafe { search_index(&log, &key, snapshot, below) });
+        return describe_version(|below| unsafe { search_index(&log, &key, snapshot, below) });
     }
     // SAFETY: the caller's promise. The scan has no keys.
     let mut scan = unsafe { Scan::new(&log, snapshot, pg_sys::InvalidOid, &mut []) };
@@ -81,7 +81,9 @@ pub unsafe fn read(snapshot: Snapshot) -> String {
     let mut all: Vec<Change> =
         std::iter::from_fn(|| unsafe { Change::of(scan.next_row()?) }).collect();
     all.sort_unstable();
-    describe(|below| newest_changes(all.iter().rev().copied().skip_while(|it| it.node >= *below)))
+    describe_version(|below| {
+        newest_changes(all.iter().rev().copied().skip_while(|it| it.node >= *below))
+    })
 }
 
 /// Under a historic snapshot PostgreSQL opens the present file of a catalog table, but the former file of its index. That one is
@@ -105,11 +107,11 @@ fn is_current(index: &Relation) -> bool {
 }
 
 /// `next_below` returns the [`newest_changes`] of the next node below this one.
-fn describe(next_below: impl Fn(&Uuid) -> Option<(Uuid, Vec<u64>)>) -> String {
+fn describe_version(next_below: impl Fn(&Uuid) -> Option<(Uuid, Vec<u64>)>) -> String {
     let (mut below, mut members) = ([u8::MAX; 16], Vec::new());
     while let Some((node, numbers)) = next_below(&below) {
         let name = pgrx::Uuid::from_bytes(node);
-        members.push(format!("\"{name}\":\"{}\"", missing(&numbers)));
+        members.push(format!("\"{name}\":\"{}\"", missing_ranges(&numbers)));
         below = node;
     }
     format!("{{{}}}", members.join(","))
@@ -166,7 +168,7 @@ fn newest_changes(mut descending: impl Iterator<Item = Change>) -> Option<(Uuid,
 }
 
 /// All that lies above or between these descending numbers.
-fn missing(numbers: &[u64]) -> String {
+fn missing_ranges(numbers: &[u64]) -> String {
     let mut ranges = format!("{{({},)", numbers.first().unwrap_or(&0));
     for pair in numbers.windows(2).filter(|pair| pair[0] > pair[1] + 1) {
         let _ = write!(ranges, ",({},{})", pair[1], pair[0]);
@@ -180,7 +182,7 @@ mod tests {
 
     #[test]
     fn a_change_that_was_overtaken_is_missing() {
-        assert_eq!(missing(&[2, 1, 0]), "{(2,)}");
-        assert_eq!(missing(&[9, 8, 5, 4, 0]), "{(9,),(5,8),(0,4)}");
+        assert_eq!(missing_ranges(&[2, 1, 0]), "{(2,)}");
+        assert_eq!(missing_ranges(&[9, 8, 5, 4, 0]), "{(9,),(5,8),(0,4)}");
     }
 }

@@ -66,7 +66,7 @@ pub unsafe fn try_write(write: WriteChange, decoded: DecodedChange) -> Result<()
 }
 
 /// Makes `test_decoding` print such a row as `(no-tuple-data)`. Call it for each record in the agent's sessions.
-pub fn guard(callbacks: &mut pg_sys::OutputPluginCallbacks) {
+pub fn guard_callbacks(callbacks: &mut pg_sys::OutputPluginCallbacks) {
     let ours: WriteChange = write_what_is_readable;
     if callbacks.change_cb.is_some_and(|it| !fn_addr_eq(it, ours)) {
         // SAFETY: a variable of this process, which decodes with one plug-in at a time.

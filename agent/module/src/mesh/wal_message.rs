@@ -36,7 +36,7 @@ pub fn is_own(prefix: &CStr) -> bool {
 }
 
 /// Writes a transactional logical message.
-pub fn log(prefix: &CStr, text: impl AsRef<[u8]>) {
+pub fn log_transactional(prefix: &CStr, text: impl AsRef<[u8]>) {
     let text = text.as_ref();
     // SAFETY: PostgreSQL copies both strings. The closure owns nothing that an error would have to drop.
     unsafe {
@@ -58,21 +58,21 @@ pub fn log(prefix: &CStr, text: impl AsRef<[u8]>) {
 pub fn enter_trigger() -> bool {
     let enters = worker::applies_for_mesh() && UNRELAYED_IN.get().is_none();
     if enters {
-        UNRELAYED_IN.set(Some(pg::subtransaction()));
+        UNRELAYED_IN.set(Some(pg::subtransaction_id()));
         // SAFETY: a transaction is open.
         let top: u32 = unsafe { pg_sys::GetTopTransactionId() }.into();
-        log(mark::TRIGGER_BEGIN, top.to_string());
+        log_transactional(mark::TRIGGER_BEGIN, top.to_string());
     }
     enters
 }
 
 pub fn leave_trigger() {
     UNRELAYED_IN.set(None);
-    log(mark::TRIGGER_END, "");
+    log_transactional(mark::TRIGGER_END, "");
 }
 
 /// Runs `work`, whose writes a relay leaves out like those of a trigger.
-pub fn unrelayed(work: impl FnOnce()) {
+pub fn run_unrelayed(work: impl FnOnce()) {
     let has_entered = enter_trigger();
     work();
     if has_entered {

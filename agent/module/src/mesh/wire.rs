@@ -29,7 +29,7 @@ pub fn schema_version(version: &str) -> Vec<u8> {
 /// Like `SCHEMA_VERSION`. A table's name, a zero and a reason follow.
 pub const UNREADABLE: &[u8] = b"R\0\0\0\0\x05\x01\0\x01\0A\0\0";
 
-pub fn unreadable(table: &[u8], reason: &str) -> Vec<u8> {
+pub fn unreadable_message(table: &[u8], reason: &str) -> Vec<u8> {
     let reason = reason.replace(|letter: char| !letter.is_ascii(), "?");
     [UNREADABLE, table, b"\0", reason.as_bytes(), b"\0"].concat()
 }
@@ -38,7 +38,7 @@ pub fn unreadable(table: &[u8], reason: &str) -> Vec<u8> {
 pub const LOGICAL_MESSAGE: &[u8] = b"R\0\0\0\0\x06\x01\0\x01\0A\0\0";
 
 /// An `XLogData` message without a position, so that the subscriber confirms none for it.
-pub fn data(parts: &[&[u8]]) -> Vec<u8> {
+pub fn data_message(parts: &[&[u8]]) -> Vec<u8> {
     let mut message =
         Vec::with_capacity(PAYLOAD + parts.iter().map(|part| part.len()).sum::<usize>());
     message.push(b'w');
@@ -52,14 +52,14 @@ pub fn data(parts: &[&[u8]]) -> Vec<u8> {
 /// Describes the table. Each name has its length, and ends in a zero.
 pub fn mark_table() -> Vec<u8> {
     let columns = b"A\0\x02C\0N\0\x05mark\0C\0N\0\x08skipped\0";
-    data(&[b"R\0", &MARK_TABLE, b"\x05pgaa\0\x0cstream_mark\0", columns])
+    data_message(&[b"R\0", &MARK_TABLE, b"\x05pgaa\0\x0cstream_mark\0", columns])
 }
 
 /// How the insert of a mark begins. Its two values follow.
 pub const MARK: &[u8] = b"I\0\0\0\0\x01NT\0\x02";
 
 pub fn insert_mark(mark: &Mark, skipped: Option<&[u8]>) -> Vec<u8> {
-    let mut message = data(&[MARK]);
+    let mut message = data_message(&[MARK]);
     push_value(&mut message, Some(mark.text().as_bytes()));
     push_value(&mut message, skipped);
     message
@@ -76,7 +76,7 @@ pub fn read_mark(values: &[u8]) -> Option<Mark> {
 }
 
 /// pglogical's messages that describe the table, and insert these names into it as a `text[]`.
-pub fn truncate(names: &[Vec<u8>]) -> [Vec<u8>; 2] {
+pub fn truncate_messages(names: &[Vec<u8>]) -> [Vec<u8>; 2] {
     let quoted = |name: &Vec<u8>| {
         let escaped = name.iter().flat_map(|byte| {
             b"\"\\"
@@ -94,7 +94,7 @@ pub fn truncate(names: &[Vec<u8>]) -> [Vec<u8>; 2] {
 }
 
 /// The same for the positions of sequences.
-pub fn sequences(positions: &[u8]) -> [Vec<u8>; 2] {
+pub fn sequence_messages(positions: &[u8]) -> [Vec<u8>; 2] {
     let table = b"\x05pgaa\0\x10stream_sequence\0A\0\x01C\0N\0\x0apositions\0";
     insert_one(SEQUENCE_TABLE, table, positions)
 }
@@ -116,7 +116,7 @@ fn push_value(message: &mut Vec<u8>, value: Option<&[u8]>) {
 }
 
 /// pglogical's `BEGIN` and `COMMIT` of the transaction with this commit record.
-pub fn brackets(record: Range<u64>, at: i64, xid: u32) -> [Vec<u8>; 2] {
+pub fn begin_and_commit(record: Range<u64>, at: i64, xid: u32) -> [Vec<u8>; 2] {
     let (start, end, at) = (
         record.start.to_be_bytes(),
         record.end.to_be_bytes(),
@@ -129,7 +129,7 @@ pub fn brackets(record: Range<u64>, at: i64, xid: u32) -> [Vec<u8>; 2] {
 }
 
 /// The position and time of a keepalive.
-pub fn keepalive(message: &[u8]) -> Option<(u64, i64)> {
+pub fn parse_keepalive(message: &[u8]) -> Option<(u64, i64)> {
     let (position, rest) = message.strip_prefix(b"k")?.split_first_chunk()?;
     Some((
         u64::from_be_bytes(*position),
@@ -138,7 +138,7 @@ pub fn keepalive(message: &[u8]) -> Option<(u64, i64)> {
 }
 
 /// The first message of a stream: how far its slot was confirmed. pglogical ignores this kind.
-pub fn start(confirmed: u64) -> Vec<u8> {
+pub fn start_message(confirmed: u64) -> Vec<u8> {
     [&b"g"[..], &confirmed.to_be_bytes()].concat()
 }
 
@@ -168,7 +168,7 @@ pub fn number_at(message: &[u8], offset: usize) -> u64 {
 }
 
 /// Where the change of an `XLogData` message is in the provider's WAL, or 0.
-pub fn position(message: &[u8]) -> u64 {
+pub fn position_of(message: &[u8]) -> u64 {
     number_at(message, 1)
 }
 

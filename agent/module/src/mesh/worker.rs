@@ -33,7 +33,7 @@ pub fn remote_commit() -> Commit {
 }
 
 /// pglogical's number of the subscription, in the apply workers of all databases.
-pub fn subscription() -> Option<u32> {
+pub fn subscription_id() -> Option<u32> {
     // SAFETY: the entry is null or lives as long as the process, and its names are terminated.
     let name = unsafe { CStr::from_ptr(pg_sys::MyBgworkerEntry.as_ref()?.bgw_name.as_ptr()) };
     let numbers = name.to_str().ok()?.strip_prefix("pglogical apply ")?;
@@ -42,7 +42,7 @@ pub fn subscription() -> Option<u32> {
 
 /// Call it at each commit. Returns true once, when this process turns out to be an apply worker of the mesh. Such a worker
 /// commits the transaction that sets up its origin before it receives the first change.
-pub fn recognise() -> bool {
+pub fn detect_apply_worker() -> bool {
     let is_new = remote_commit().origin != 0
         && IN_MESH.get().is_none()
         && entry_point() == Some(b"pglogical_apply_main");

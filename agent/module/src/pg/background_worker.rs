@@ -17,7 +17,7 @@ pub fn install() {
     let mut path = unsafe {
         let mut found: libc::Dl_info = std::mem::zeroed();
         libc::dladdr(install as *const _, &raw mut found);
-        super::bytes(found.dli_fname)
+        super::copy_bytes(found.dli_fname)
     };
     // A longer name doesn't fit, but PostgreSQL also recognises a library by its inode.
     if path.len() >= pg_sys::BGW_MAXLEN as usize
@@ -28,7 +28,7 @@ pub fn install() {
     LIBRARY.get_or_init(|| path);
 }
 
-fn fill(field: &mut [c_char], text: &[u8]) {
+fn fill_field(field: &mut [c_char], text: &[u8]) {
     let room = field.len() - 1;
     field[..room]
         .iter_mut()
@@ -54,9 +54,9 @@ fn register(
     let Some(library) = LIBRARY.get() else {
         return false;
     };
-    fill(&mut worker.bgw_name, name.as_bytes());
-    fill(&mut worker.bgw_library_name, library);
-    fill(&mut worker.bgw_function_name, function.as_bytes());
+    fill_field(&mut worker.bgw_name, name.as_bytes());
+    fill_field(&mut worker.bgw_library_name, library);
+    fill_field(&mut worker.bgw_function_name, function.as_bytes());
     let handle = handle.map_or(null_mut(), std::ptr::from_mut);
     // SAFETY: PostgreSQL copies the description.
     unsafe { pg_sys::RegisterDynamicBackgroundWorker(&raw mut worker, handle) }

@@ -33,17 +33,17 @@ impl<'a> Call<'a> {
     }
 
     /// An argument of a strict function.
-    pub fn value(self, place: usize) -> Datum {
-        self.arguments()[place].value
+    pub fn value(self, index: usize) -> Datum {
+        self.arguments()[index].value
     }
 
     /// An argument that may be null.
-    pub fn get(self, place: usize) -> Option<Datum> {
-        (!self.arguments()[place].isnull).then(|| self.value(place))
+    pub fn get(self, index: usize) -> Option<Datum> {
+        (!self.arguments()[index].isnull).then(|| self.value(index))
     }
 
-    pub fn oid(self, place: usize) -> Option<Oid> {
-        self.get(place).map(|oid| (oid.value() as u32).into())
+    pub fn oid(self, index: usize) -> Option<Oid> {
+        self.get(index).map(|oid| (oid.value() as u32).into())
     }
 
     /// The value to return. `None` makes the result null.

@@ -88,7 +88,7 @@ impl Procedure {
     }
 
     pub fn name(&self) -> &CStr {
-        name(&self.proname)
+        name_text(&self.proname)
     }
 
     /// Is it written in C? Only a superuser can create such a function.
@@ -113,7 +113,7 @@ impl Deref for Procedure {
 }
 
 /// The text of a value of the type `name`.
-pub fn name(name: &pg_sys::NameData) -> &CStr {
+pub fn name_text(name: &pg_sys::NameData) -> &CStr {
     // SAFETY: the array has so many bytes.
     let bytes = unsafe { std::slice::from_raw_parts(name.data.as_ptr().cast(), name.data.len()) };
     CStr::from_bytes_until_nul(bytes).unwrap_or_default()

@@ -4,7 +4,7 @@ use pgrx::pg_sys;
 use std::fs::File;
 
 /// After a failed flush the kernel may have dropped the data, and a second one would succeed. So it stops the server, as for the WAL.
-pub fn sync(file: &File) {
+pub fn sync_file(file: &File) {
     // SAFETY: copies a variable of this process.
     if unsafe { pg_sys::enableFsync }
         && let Err(error) = file.sync_data()
@@ -14,7 +14,7 @@ pub fn sync(file: &File) {
 }
 
 /// The free and the total bytes where this directory is.
-pub fn space(directory: &str) -> Option<(u64, u64)> {
+pub fn free_and_total_space(directory: &str) -> Option<(u64, u64)> {
     let directory = std::ffi::CString::new(directory).ok()?;
     // SAFETY: zeros are valid for all fields, and the call writes only to them.
     unsafe {

@@ -71,12 +71,12 @@ impl<'a> Executor<'a> {
             (*self.target).ri_RangeTableIndex = 1;
             #[cfg(feature = "pg15")]
             let permissions: *mut pg_sys::RangeTblEntry =
-                super::cells((*self.state).es_range_table)[0]
+                super::list_cells((*self.state).es_range_table)[0]
                     .ptr_value
                     .cast();
             #[cfg(not(feature = "pg15"))]
             let permissions: *mut pg_sys::RTEPermissionInfo =
-                super::cells((*self.state).es_rteperminfos)[0]
+                super::list_cells((*self.state).es_rteperminfos)[0]
                     .ptr_value
                     .cast();
             (*permissions).updatedCols = columns.0;
@@ -122,9 +122,9 @@ impl<'a> Executor<'a> {
         // SAFETY: the state is valid, and the caller's promise covers the generator.
         unsafe {
             (*self.state).es_output_cid = pg_sys::GetCurrentCommandId(true);
-            generated::substitute(self.state, self.target, generator);
+            generated::substitute_generator(self.state, self.target, generator);
         }
-        let [old, new] = [(0, old), (1, new)].map(|(place, row)| Some(self.slot(place, row?)));
+        let [old, new] = [(0, old), (1, new)].map(|(index, row)| Some(self.slot(index, row?)));
         // SAFETY: the snapshot is active until the triggers have fired. The row is copied before that.
         let stored = super::with_latest_snapshot(|| unsafe {
             (*self.state).es_snapshot = pg_sys::GetActiveSnapshot();
@@ -159,14 +159,14 @@ impl<'a> Executor<'a> {
 
     /// The first of these unique indexes or exclusion constraints in which the row would meet another one than `own`, and
     /// that one's place. This is the check of `INSERT ... ON CONFLICT`, which waits for concurrent writers.
-    pub fn find_rival(
+    pub fn find_conflicting(
         &mut self,
         row: Row,
         own: Option<Row>,
         indexes: &[pg_sys::Oid],
     ) -> Option<(pg_sys::Oid, (u32, u16))> {
         let slot = self.slot(1, row);
-        let rival_in = |index: &pg_sys::Oid| {
+        let conflicting_in = |index: &pg_sys::Oid| {
             let mut other = pg_sys::ItemPointerData::default();
             // SAFETY: the slot holds a row of the table. PostgreSQL raises an error for an index that it can't use.
             let is_free = unsafe {
@@ -180,11 +180,11 @@ impl<'a> Executor<'a> {
                     pg_sys::lappend_oid(null_mut(), *index),
                 )
             };
-            let place = (!is_free).then(|| pgrx::itemptr::item_pointer_get_both(other))?;
-            (Some(place) != own.map(Row::place)).then_some((*index, place))
+            let tuple_id = (!is_free).then(|| pgrx::itemptr::item_pointer_get_both(other))?;
+            (Some(tuple_id) != own.map(Row::tuple_id)).then_some((*index, tuple_id))
         };
         let mut searched = indexes.iter().filter(|index| self.prepare_search(**index));
-        let found = super::with_latest_snapshot(|| searched.find_map(rival_in));
+        let found = super::with_latest_snapshot(|| searched.find_map(conflicting_in));
         self.end_row();
         found
     }
@@ -218,11 +218,11 @@ impl<'a> Executor<'a> {
     }
 
     /// Puts a copy of the row into the slot for old rows (0) or new ones (1).
-    fn slot(&self, place: usize, row: Row) -> *mut TupleTableSlot {
+    fn slot(&self, index: usize, row: Row) -> *mut TupleTableSlot {
         if row.table().oid() != self.table.oid() {
             pgrx::error!("the row belongs to another table");
         }
-        let slot = self.slots[place];
+        let slot = self.slots[index];
         // SAFETY: the row is one of this table.
         unsafe {
             pg_sys::ExecForceStoreHeapTuple(row.tuple(), slot, false);

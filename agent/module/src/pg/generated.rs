@@ -34,7 +34,7 @@ impl ColumnSet {
 }
 
 /// The numbers of a table's stored generated columns.
-pub fn columns(table: &Relation) -> Vec<i16> {
+pub fn stored_columns(table: &Relation) -> Vec<i16> {
     // SAFETY: the open relation keeps its descriptor.
     let constraints = unsafe { (*table.descriptor()).constr.as_ref() };
     if !constraints.is_some_and(|it| it.has_generated_stored) {
@@ -48,7 +48,7 @@ pub fn columns(table: &Relation) -> Vec<i16> {
 }
 
 /// The columns that a generated one reads.
-pub fn inputs(table: &Relation, column: i16) -> Vec<i16> {
+pub fn input_columns(table: &Relation, column: i16) -> Vec<i16> {
     let mut read = ColumnSet(null_mut());
     // SAFETY: the expression is a copy, in which the table has the number 1.
     unsafe {
@@ -64,7 +64,7 @@ pub fn inputs(table: &Relation, column: i16) -> Vec<i16> {
 }
 
 /// Evaluates a generated column for a row. The result is in the current memory context. Needs a snapshot.
-pub fn compute(row: Row, column: i16) -> Option<Datum> {
+pub fn compute_value(row: Row, column: i16) -> Option<Datum> {
     let table = row.table().as_ptr();
     let (by_value, length) = row
         .table()
@@ -122,7 +122,7 @@ unsafe extern "C-unwind" fn evaluate_substitute(
 /// # Safety
 ///
 /// The target must be new, and must not be used after the generator or the state has ended.
-pub(super) unsafe fn substitute(
+pub(super) unsafe fn substitute_generator(
     state: *mut EState,
     target: *mut ResultRelInfo,
     generator: Generator,
@@ -130,7 +130,7 @@ pub(super) unsafe fn substitute(
     // SAFETY: fills the fields that ExecInitStoredGenerated() would, in the state's memory.
     unsafe {
         let (table, target) = (Relation::from_ptr((*target).ri_RelationDesc), &mut *target);
-        let generated = columns(table);
+        let generated = stored_columns(table);
         if generated.is_empty() {
             return;
         }
@@ -182,9 +182,9 @@ pub unsafe extern "C-unwind" fn skip_unaffected(state: *mut EState, target: *mut
     // SAFETY: the caller's promise. ExecGetExtraUpdatedCols() compiles the expressions, and returns the target's own set.
     unsafe {
         let table = Relation::from_ptr((*target).ri_RelationDesc);
-        for column in columns(table) {
+        for column in stored_columns(table) {
             let updated = ColumnSet(pg_sys::ExecGetUpdatedCols(target, state));
-            if inputs(table, column)
+            if input_columns(table, column)
                 .iter()
                 .any(|input| updated.contains(*input))
             {

@@ -17,7 +17,7 @@ macro_rules! functions {
 
         pub static LIBPQ: LazyLock<Functions> = LazyLock::new(|| Functions {
             // SAFETY: these are the signatures of `libpq-fe.h`.
-            $($field: unsafe { std::mem::transmute::<Handle, unsafe extern "C" fn($($argument),*) $(-> $result)?>(find($name)) },)*
+            $($field: unsafe { std::mem::transmute::<Handle, unsafe extern "C" fn($($argument),*) $(-> $result)?>(find_symbol($name)) },)*
         });
     };
 }
@@ -43,7 +43,7 @@ functions! {
     finish = c"PQfinish": fn(Handle);
 }
 
-fn find(name: &CStr) -> Handle {
+fn find_symbol(name: &CStr) -> Handle {
     // SAFETY: only reads the name.
     let address = unsafe { libc::dlsym(libc::RTLD_DEFAULT, name.as_ptr()) };
     if address.is_null() {
@@ -92,7 +92,7 @@ impl Connection {
 
     fn error(&self) -> String {
         // SAFETY: the message is terminated, and is copied at once.
-        let text = unsafe { super::bytes((LIBPQ.error_message)(self.0)) };
+        let text = unsafe { super::copy_bytes((LIBPQ.error_message)(self.0)) };
         let text = String::from_utf8_lossy(&text)
             .split_whitespace()
             .collect::<Vec<_>>()

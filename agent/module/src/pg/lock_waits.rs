@@ -50,12 +50,12 @@ impl Waiter {
 }
 
 /// This process, if it is waiting.
-pub fn own() -> Option<Waiter> {
+pub fn own_wait() -> Option<Waiter> {
     // SAFETY: the pointer is null only while the process exits.
     unsafe { Waiter::read(std::ptr::NonNull::new(pg_sys::MyProc)?.as_ptr()) }
 }
 
-pub fn all() -> impl Iterator<Item = Waiter> {
+pub fn all_waiters() -> impl Iterator<Item = Waiter> {
     // SAFETY: the array has so many entries, and never moves.
     unsafe {
         let (first, count) = (

@@ -51,7 +51,7 @@ pub unsafe fn optional_str<'a>(text: *const c_char) -> Option<&'a CStr> {
 /// # Safety
 ///
 /// `text` must be null or terminated.
-pub unsafe fn bytes(text: *const c_char) -> Vec<u8> {
+pub unsafe fn copy_bytes(text: *const c_char) -> Vec<u8> {
     // SAFETY: the caller's promise.
     unsafe { optional_str(text) }
         .unwrap_or_default()
@@ -70,7 +70,7 @@ pub unsafe fn c_string<'a>(text: pg_sys::Datum) -> &'a CStr {
 }
 
 /// A value of the type `text`, in the current memory context.
-pub fn text(value: &CStr) -> pg_sys::Datum {
+pub fn text_datum(value: &CStr) -> pg_sys::Datum {
     // SAFETY: copies a terminated string.
     unsafe { pg_sys::cstring_to_text(value.as_ptr()).into() }
 }
@@ -80,7 +80,7 @@ pub fn text(value: &CStr) -> pg_sys::Datum {
 /// # Safety
 ///
 /// The value must be a `text[]`.
-pub unsafe fn texts(array: Option<pg_sys::Datum>) -> Vec<Option<Vec<u8>>> {
+pub unsafe fn text_array_elements(array: Option<pg_sys::Datum>) -> Vec<Option<Vec<u8>>> {
     // SAFETY: text is stored as bytea is.
     let array = array.and_then(|array| unsafe { Array::<&[u8]>::from_datum(array, false) });
     let elements = array.iter().flat_map(|array| array.iter());
@@ -90,7 +90,7 @@ pub unsafe fn texts(array: Option<pg_sys::Datum>) -> Vec<Option<Vec<u8>>> {
 /// # Safety
 ///
 /// The list must be null or outlive the result.
-pub unsafe fn cells<'a>(list: *const pg_sys::List) -> &'a [pg_sys::ListCell] {
+pub unsafe fn list_cells<'a>(list: *const pg_sys::List) -> &'a [pg_sys::ListCell] {
     // SAFETY: a list has `length` cells.
     unsafe {
         list.as_ref().map_or(&[], |it| {
@@ -102,7 +102,7 @@ pub unsafe fn cells<'a>(list: *const pg_sys::List) -> &'a [pg_sys::ListCell] {
 /// # Safety
 ///
 /// The list must be null, or hold OIDs and outlive the result.
-pub unsafe fn oids(list: *const pg_sys::List) -> impl Iterator<Item = pg_sys::Oid> {
+pub unsafe fn list_oids(list: *const pg_sys::List) -> impl Iterator<Item = pg_sys::Oid> {
     // SAFETY: the caller's promise.
-    unsafe { cells(list).iter().map(|cell| cell.oid_value) }
+    unsafe { list_cells(list).iter().map(|cell| cell.oid_value) }
 }

@@ -29,10 +29,10 @@ pub unsafe fn last_entries(
         );
         pg_sys::index_rescan(scan, keys.as_mut_ptr(), length, null_mut(), 0);
         let next = || pg_sys::index_getnext_tid(scan, ScanDirection::BackwardScanDirection);
-        let places = std::iter::from_fn(|| next().as_ref().copied());
-        let places = places.take(count).collect();
+        let tuple_ids = std::iter::from_fn(|| next().as_ref().copied());
+        let tuple_ids = tuple_ids.take(count).collect();
         pg_sys::index_endscan(scan);
-        places
+        tuple_ids
     }
 }
 
@@ -48,8 +48,8 @@ pub struct Version<'a> {
 /// # Safety
 ///
 /// The table must be a heap, and the place must be of one of its indexes.
-pub unsafe fn read_version(table: &Relation, mut place: ItemPointerData) -> Option<Version<'_>> {
-    let (block, _) = pgrx::itemptr::item_pointer_get_both(place);
+pub unsafe fn read_version(table: &Relation, mut tuple_id: ItemPointerData) -> Option<Version<'_>> {
+    let (block, _) = pgrx::itemptr::item_pointer_get_both(tuple_id);
     let mut tuple = pg_sys::HeapTupleData::default();
     // SAFETY: the page is read under its lock, and the row is copied.
     unsafe {
@@ -57,7 +57,7 @@ pub unsafe fn read_version(table: &Relation, mut place: ItemPointerData) -> Opti
         pg_sys::LockBuffer(buffer, pg_sys::BUFFER_LOCK_SHARE as _);
         let page = pg_sys::BufferGetPage(buffer);
         let is_found = pg_sys::heap_hot_search_buffer(
-            &raw mut place,
+            &raw mut tuple_id,
             table.as_ptr(),
             buffer,
             &raw mut pg_sys::SnapshotAnyData,

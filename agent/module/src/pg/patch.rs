@@ -46,7 +46,7 @@ pub fn find_import(function: *const ()) -> Result<usize> {
 /// # Safety
 ///
 /// Both must have the same signature.
-pub unsafe fn redirect(function: *const (), replacement: *const ()) -> Result<()> {
+pub unsafe fn redirect_import(function: *const (), replacement: *const ()) -> Result<()> {
     // SAFETY: the entry is that of the function.
     unsafe { Data::of(PGLOGICAL).write(find_import(function)?, replacement) }
 }
@@ -56,7 +56,7 @@ pub unsafe fn redirect(function: *const (), replacement: *const ()) -> Result<()
 /// # Safety
 ///
 /// The replacement must have the signature that the table's users expect.
-pub unsafe fn overwrite(entry: *const *const (), replacement: *const ()) -> Result<()> {
+pub unsafe fn overwrite_entry(entry: *const *const (), replacement: *const ()) -> Result<()> {
     // SAFETY: the caller's promise.
     unsafe { Data::of(b"").write(entry as usize, replacement) }
 }

@@ -1,6 +1,6 @@
 //! Open tables and indexes.
 
-use super::bytes;
+use super::copy_bytes;
 use pgrx::pg_sys::{self, LOCKMODE, Oid};
 use std::cell::UnsafeCell;
 use std::ffi::CStr;
@@ -36,7 +36,7 @@ impl Relation {
     }
 
     pub fn name(&self) -> &CStr {
-        super::name(&self.class().relname)
+        super::name_text(&self.class().relname)
     }
 
     pub fn schema(&self) -> Oid {
@@ -45,7 +45,7 @@ impl Relation {
 
     pub fn schema_name(&self) -> Vec<u8> {
         // SAFETY: a catalog lookup, whose result is null or a string.
-        unsafe { bytes(pg_sys::get_namespace_name(self.schema())) }
+        unsafe { copy_bytes(pg_sys::get_namespace_name(self.schema())) }
     }
 
     /// The qualified name, quoted where necessary.
@@ -53,7 +53,7 @@ impl Relation {
         // SAFETY: a catalog lookup, whose result is null or a string.
         unsafe {
             let schema = pg_sys::get_namespace_name(self.schema());
-            bytes(pg_sys::quote_qualified_identifier(
+            copy_bytes(pg_sys::quote_qualified_identifier(
                 schema,
                 self.name().as_ptr(),
             ))
@@ -150,7 +150,7 @@ impl Relation {
 
     pub fn indexes(&self) -> impl Iterator<Item = Oid> {
         // SAFETY: the relation is open, and the result is a new list of OIDs.
-        unsafe { super::oids(pg_sys::RelationGetIndexList(self.as_ptr())) }
+        unsafe { super::list_oids(pg_sys::RelationGetIndexList(self.as_ptr())) }
     }
 
     /// The index of its replica identity, or the invalid OID.

@@ -63,7 +63,7 @@ impl<'a> Row<'a> {
     }
 
     /// Block and offset of a stored row.
-    pub fn place(self) -> (u32, u16) {
+    pub fn tuple_id(self) -> (u32, u16) {
         // SAFETY: the tuple is valid.
         pgrx::itemptr::item_pointer_get_both(unsafe { (*self.tuple).t_self })
     }

@@ -10,12 +10,12 @@ pub fn now() -> pg_sys::TimestampTz {
     unsafe { pg_sys::GetCurrentTimestamp() }
 }
 
-pub fn database() -> pg_sys::Oid {
+pub fn database_oid() -> pg_sys::Oid {
     // SAFETY: copies a variable of this process.
     unsafe { pg_sys::MyDatabaseId }
 }
 
-pub fn subtransaction() -> pg_sys::SubTransactionId {
+pub fn subtransaction_id() -> pg_sys::SubTransactionId {
     // SAFETY: reads a variable of this process.
     unsafe { pg_sys::GetCurrentSubTransactionId() }
 }
@@ -79,13 +79,13 @@ pub fn with_settings_level<T>(commits: bool, work: impl FnOnce() -> T) -> T {
 }
 
 /// Empty for an unknown parameter.
-pub fn setting(name: &CStr) -> Vec<u8> {
+pub fn read_setting(name: &CStr) -> Vec<u8> {
     // SAFETY: the value is null or a string, and is copied at once.
-    unsafe { super::bytes(pg_sys::GetConfigOption(name.as_ptr(), true, false)) }
+    unsafe { super::copy_bytes(pg_sys::GetConfigOption(name.as_ptr(), true, false)) }
 }
 
 /// Sets a parameter with the rights of any user.
-pub fn set(name: &CStr, value: &CStr, action: GucAction::Type) {
+pub fn set_parameter(name: &CStr, value: &CStr, action: GucAction::Type) {
     let (name, value) = (name.as_ptr(), value.as_ptr());
     let (context, source) = (GucContext::PGC_USERSET, GucSource::PGC_S_SESSION);
     // SAFETY: PostgreSQL copies the strings.

@@ -91,7 +91,7 @@ pub fn is_pending(fd: RawFd, events: i16) -> bool {
 }
 
 /// The process at the other end of a Unix socket.
-pub fn peer(socket: RawFd) -> Option<i32> {
+pub fn peer_pid(socket: RawFd) -> Option<i32> {
     let (mut peer, mut size) = (
         libc::ucred {
             pid: 0,

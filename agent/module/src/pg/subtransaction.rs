@@ -52,7 +52,7 @@ pub fn in_subtransaction(work: impl FnOnce()) -> Result<(), CaughtError> {
             Ok(())
         });
         let outcome = PgTryBuilder::new(attempt)
-            .catch_others(|error| Err(copy(error)))
+            .catch_others(|error| Err(copy_error(error)))
             .execute();
         if outcome.is_err() {
             pg_sys::CurrentMemoryContext = memory;
@@ -63,7 +63,7 @@ pub fn in_subtransaction(work: impl FnOnce()) -> Result<(), CaughtError> {
     }
 }
 
-fn copy(error: panic::CaughtError) -> CaughtError {
+fn copy_error(error: panic::CaughtError) -> CaughtError {
     match &error {
         panic::CaughtError::PostgresError(report) | panic::CaughtError::ErrorReport(report) => {
             CaughtError {

@@ -159,7 +159,7 @@ impl RelationName<'_> {
         let schema = self.schema.map_or(std::ptr::null(), CStr::as_ptr);
         // SAFETY: the function only reads both strings, and allows for a missing schema.
         unsafe {
-            super::bytes(pg_sys::quote_qualified_identifier(
+            super::copy_bytes(pg_sys::quote_qualified_identifier(
                 schema,
                 self.name.as_ptr(),
             ))
@@ -191,7 +191,7 @@ impl<'a> Tree<'a> {
         // SAFETY: a list with this tag holds nodes.
         unsafe {
             let cells = if is_list {
-                super::cells(self.0.cast())
+                super::list_cells(self.0.cast())
             } else {
                 &[]
             };

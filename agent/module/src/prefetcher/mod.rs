@@ -34,19 +34,19 @@ pub extern "C-unwind" fn pgaa_prefetcher_main(database: pg_sys::Datum) {
     let Some(membership) = Membership::claim() else {
         return;
     };
-    SETTINGS.iter().for_each(mesh_settings::pin);
+    SETTINGS.iter().for_each(mesh_settings::pin_setting);
     background_worker::initialise((database.value() as u32).into());
     let mut busy_at_us = now_us();
     while !membership.is_surplus() && now_us() < busy_at_us + IDLE_MAX_US {
         mesh_settings::reload_if_asked();
-        if work(&membership) {
+        if run_batch(&membership) {
             busy_at_us = now_us();
         }
     }
 }
 
 /// Runs the jobs of one transaction. Returns whether there were any.
-fn work(membership: &Membership) -> bool {
+fn run_batch(membership: &Membership) -> bool {
     let (ends_at_us, mut had_job) = (now_us() + TRANSACTION_US, false);
     // SAFETY: no transaction is open.
     unsafe { pg_sys::StartTransactionCommand() };
@@ -54,7 +54,7 @@ fn work(membership: &Membership) -> bool {
         pgrx::check_for_interrupts!();
         match membership.take_job() {
             Some((ticket, job)) => {
-                membership.finish_job(ticket, run(&job));
+                membership.finish_job(ticket, run_job(&job));
                 had_job = true;
             }
             None => await_request(left_us),
@@ -66,7 +66,7 @@ fn work(membership: &Membership) -> bool {
 }
 
 /// Returns whether it has waited for the disk. An error only ends the job: the worker will meet it too, and report it.
-fn run(job: &[u8]) -> bool {
+fn run_job(job: &[u8]) -> bool {
     let watch = StallWatch::start();
     if let Some(job) = Job::parse(job) {
         let _ = pg::in_subtransaction(|| _ = pages::read_for(job));

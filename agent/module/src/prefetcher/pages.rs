@@ -12,7 +12,7 @@ const VERSIONS_MAX: usize = 4;
 
 /// `None` if it has stopped early.
 pub fn read_for(job: Job) -> Option<()> {
-    let (oid, RowChange { old, new }) = target(job);
+    let (oid, RowChange { old, new }) = resolve_target(job);
     let relation = OpenRelation::if_unlocked(oid)
         .filter(|it| it.is_ordinary_table() && it.is_heap() && !it.is_temporary())?;
     // SAFETY: the relation is a heap, and all values are parsed by its columns.
@@ -47,10 +47,13 @@ pub fn read_for(job: Job) -> Option<()> {
 }
 
 /// The table that has the provider's name here, and its change.
-fn target(Job { table, change }: Job) -> (Oid, RowChange) {
+fn resolve_target(Job { table, change }: Job) -> (Oid, RowChange) {
     if (&*table.schema, &*table.name) == (c"pgaa", c"row_change") {
         let change = unwrap_message(change.new.unwrap_or_default());
-        let (name, flags) = (pg::text(&change.table), pg_sys::RVROption::RVR_MISSING_OK);
+        let (name, flags) = (
+            pg::text_datum(&change.table),
+            pg_sys::RVROption::RVR_MISSING_OK,
+        );
         // SAFETY: the name is a text.
         let oid = unsafe { pg::lock_named(name, pg_sys::NoLock, flags) };
         let (old, new) = (change.old, change.new);
@@ -77,9 +80,9 @@ fn read_old_row<'a>(
         })?;
     // SAFETY: the keys were made for this index, whose table is a heap.
     let versions: Vec<Version> = unsafe {
-        let places = last_entries(table.relation, index, &mut keys, VERSIONS_MAX).into_iter();
-        places
-            .filter_map(|place| read_version(table.relation, place))
+        let tuple_ids = last_entries(table.relation, index, &mut keys, VERSIONS_MAX).into_iter();
+        tuple_ids
+            .filter_map(|tuple_id| read_version(table.relation, tuple_id))
             .collect()
     };
     let newest = versions.into_iter().next()?;
@@ -91,9 +94,9 @@ fn read_old_row<'a>(
 fn scan_keys(table: &Table, index: &Relation, row: &RowText) -> Vec<ScanKeyData> {
     let values = leading_values(table, index, row).enumerate();
     values
-        .map(|(place, (_, value))| ScanKeyData {
-            sk_attno: place as i16 + 1,
-            ..scan::equality(index, place, value)
+        .map(|(position, (_, value))| ScanKeyData {
+            sk_attno: position as i16 + 1,
+            ..scan::equality_key(index, position, value)
         })
         .collect()
 }
@@ -105,10 +108,10 @@ fn leading_values<'a>(
     row: &'a RowText,
 ) -> impl Iterator<Item = (&'a Column, Option<Datum>)> {
     let numbers = index.key_columns().iter().enumerate();
-    numbers.map_while(|(place, number)| {
+    numbers.map_while(|(position, number)| {
         let column = table.columns().find(|it| it.number == *number)?;
         let (_, text) = row.iter().find(|(name, _)| *name == column.name)?;
-        (is_scalar(column.type_oid) && has_compiled_comparison(index, place))
+        (is_scalar(column.type_oid) && has_compiled_comparison(index, position))
             .then(|| (column, text.as_deref().map(|text| column.parse(text))))
     })
 }
@@ -124,11 +127,11 @@ fn is_scalar(type_oid: Oid) -> bool {
 }
 
 /// An operator class may consist of users' functions.
-fn has_compiled_comparison(index: &Relation, place: usize) -> bool {
+fn has_compiled_comparison(index: &Relation, position: usize) -> bool {
     // SAFETY: a B-tree has this function for each key column.
     let order =
-        unsafe { pg_sys::index_getprocid(index.as_ptr(), place as i16 + 1, shape::COMPARISON) };
-    [order, scan::equality_function(index, place)]
+        unsafe { pg_sys::index_getprocid(index.as_ptr(), position as i16 + 1, shape::COMPARISON) };
+    [order, scan::equality_function(index, position)]
         .into_iter()
         .all(|function| Procedure::find(function).is_some_and(|it| it.is_compiled()))
 }

@@ -45,7 +45,7 @@ impl Room {
         Room::of(
             bytes,
             u64::from(MAX_MB.get().unsigned_abs()) << 20,
-            pg::disk::space(SPOOLS).unwrap_or((u64::MAX, 0)),
+            pg::disk::free_and_total_space(SPOOLS).unwrap_or((u64::MAX, 0)),
         )
     }
 

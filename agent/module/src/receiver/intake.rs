@@ -32,7 +32,7 @@ pub struct Intake {
     pub is_reply_requested: bool,
 }
 
-fn unexpected() -> Error {
+fn unexpected_message() -> Error {
     Error::other("the provider has sent a message that this server module can't read")
 }
 
@@ -43,7 +43,7 @@ impl Intake {
             self.tables.note(table, message);
             return Ok(());
         } else if let Some(step) = Running::parse(payload) {
-            return self.follow(step, spool).ok_or_else(unexpected);
+            return self.follow(step, spool).ok_or_else(unexpected_message);
         }
         match payload.first() {
             None => return self.take_control(message, spool),
@@ -52,10 +52,10 @@ impl Intake {
             Some(b'B') => self.open = Some((None, Transaction::default())),
             Some(_) => {}
         }
-        let (_, transaction) = self.open.as_mut().ok_or_else(unexpected)?;
+        let (_, transaction) = self.open.as_mut().ok_or_else(unexpected_message)?;
         transaction.add(message, &self.tables, spool.directory())?;
         if let Some(values) = payload.strip_prefix(wire::MARK) {
-            let mark = wire::read_mark(values).ok_or_else(unexpected)?;
+            let mark = wire::read_mark(values).ok_or_else(unexpected_message)?;
             transaction.advances_origin = mark.provenance.is_some() && mark.relayed.is_none();
             self.note_causes(mark);
         } else if payload[0] == b'C' {
@@ -69,7 +69,7 @@ impl Intake {
     fn take_control(&mut self, message: &[u8], spool: &mut Spool) -> Result<()> {
         self.demand = Demand::parse(message).or(self.demand);
         self.is_reply_requested |= matches!(message, [b'k', .., 1]);
-        match wire::keepalive(message) {
+        match wire::parse_keepalive(message) {
             Some((position, _)) if self.open.is_none() => self.commit(position, spool),
             _ => Ok(()),
         }
@@ -83,12 +83,12 @@ impl Intake {
             .retain(|(node, position)| self.relayed.get(node).unwrap_or(&0) < position);
         self.relayed
             .extend(mark.relayed.map(|it| (it.author, it.end)));
-        raise(&mut self.open_causes, self.unmet.iter().copied());
+        raise_causes(&mut self.open_causes, self.unmet.iter().copied());
     }
 
     fn commit(&mut self, end: u64, spool: &mut Spool) -> Result<()> {
         spool.append(self.open.take().unwrap_or_default().1, end)?;
-        raise(&mut self.causes, std::mem::take(&mut self.open_causes));
+        raise_causes(&mut self.causes, std::mem::take(&mut self.open_causes));
         self.reached = self.reached.max(end);
         Ok(())
     }
@@ -127,7 +127,7 @@ impl Intake {
     }
 }
 
-fn raise(causes: &mut Causes, more: impl IntoIterator<Item = (Node, u64)>) {
+fn raise_causes(causes: &mut Causes, more: impl IntoIterator<Item = (Node, u64)>) {
     for (node, position) in more {
         let known = causes.entry(node).or_default();
         *known = position.max(*known);

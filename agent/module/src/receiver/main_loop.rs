@@ -5,7 +5,7 @@
 
 use super::bound::Room;
 use super::feed::{Feed, Request};
-use super::unwritable;
+use super::unwritable_message;
 use super::upstream::Upstream;
 use crate::mesh::flow::now_us;
 use crate::mesh::progress;
@@ -81,13 +81,13 @@ impl Receiver {
             pgrx::check_for_interrupts!();
             mesh_settings::reload_if_asked();
             let now = now_us();
-            let Some(stream) = streams::with(self.id, |it| Stream {
+            let Some(stream) = streams::with_stream(self.id, |it| Stream {
                 lost_cause: it.lost_cause.take(),
                 ..*it
             }) else {
                 return Ok(());
             };
-            self.listen(stream.worker, is_called, now);
+            self.listen_to_worker(stream.worker, is_called, now);
             if stream.worker != 0 && self.feed.is_none() && self.has_backlog() {
                 self.deadline = self.deadline.max(now + AFTER_EXIT_US);
             }
@@ -98,10 +98,9 @@ impl Receiver {
                 while self.spool.release(self.flushed)? {}
                 return Ok(());
             }
-            if stream
-                .lost_cause
-                .is_some_and(|(node, position)| streams::missing(node, position, false).is_some())
-            {
+            if stream.lost_cause.is_some_and(|(node, position)| {
+                streams::missing_origin(node, position, false).is_some()
+            }) {
                 self.start_over("a crash has lost what its next transaction depends on")?;
             }
             self.run_once(&stream, now)?;
@@ -110,7 +109,7 @@ impl Receiver {
     }
 
     fn has_backlog(&self) -> bool {
-        self.spool.stored().end > progress::visible(self.id.origin)
+        self.spool.stored().end > progress::visible_position(self.id.origin)
     }
 
     fn has_room(&self) -> bool {
@@ -120,7 +119,7 @@ impl Receiver {
     fn run_once(&mut self, stream: &Stream, now: u64) -> io::Result<()> {
         let is_tick = now >= self.ticks_at;
         let received = self.receive(stream, now);
-        if let Err(reason) = self.spool.write().map_err(unwritable).and(received) {
+        if let Err(reason) = self.spool.write().map_err(unwritable_message).and(received) {
             self.fail(reason, now);
         }
         let must_sync = self.publish(stream.stored.end);
@@ -130,8 +129,8 @@ impl Receiver {
         let end = self.spool.stored().end;
         if must_sync && stream.synced != end {
             self.spool.sync();
-            streams::with(self.id, |stream| stream.synced = end);
-            progress::wake(self.id.origin);
+            streams::with_stream(self.id, |stream| stream.synced = end);
+            progress::wake_waiters(self.id.origin);
         }
         if let Some(Err(reason)) = self
             .upstream
@@ -162,7 +161,9 @@ impl Receiver {
         self.ticks_at = now + if has_garbage { 0 } else { IDLE_TICK_US };
         self.unread_bytes = match self.feed.as_ref().and_then(|it| it.cursor.as_ref()) {
             Some(cursor) => cursor.unread_bytes(&self.spool),
-            None => Cursor::after(progress::visible(self.id.origin)).unread_bytes(&self.spool),
+            None => {
+                Cursor::after(progress::visible_position(self.id.origin)).unread_bytes(&self.spool)
+            }
         };
     }
 
@@ -186,7 +187,7 @@ impl Receiver {
             self.spool
                 .append(Transaction::default(), self.id.durable_position())
                 .and_then(|()| self.spool.write())
-                .map_err(unwritable)?;
+                .map_err(unwritable_message)?;
             let upstream = Upstream::connect(stream, self.spool.stored().end, now);
             self.upstream =
                 Some(upstream.ok_or("the subscription has no usable connection string")?);
@@ -241,20 +242,20 @@ impl Receiver {
             all.iter().any(|it| it.reception.is_awaited)
         });
         if published_end != self.spool.stored().end {
-            progress::wake(self.id.origin);
+            progress::wake_waiters(self.id.origin);
         }
         must_sync || reception.is_awaited
     }
 
     /// Takes what the worker has said, and accepts the next one.
-    fn listen(&mut self, worker: i32, is_called: bool, now: u64) {
+    fn listen_to_worker(&mut self, worker: i32, is_called: bool, now: u64) {
         for request in self.feed.as_mut().map(Feed::requests).unwrap_or_default() {
             match request {
                 Request::Start(command) => self.start(&command),
                 Request::Feedback { applied, flushed } => {
                     // A stream without marks has no other way to tell.
                     if self.spool.stored().commit == 0 {
-                        progress::reach(self.id.origin, applied);
+                        progress::advance_to(self.id.origin, applied);
                     }
                     self.flushed = self.flushed.max(flushed);
                 }
@@ -265,7 +266,9 @@ impl Receiver {
             self.detach(true, now);
         }
         while is_called && let Ok((socket, _)) = self.listener.accept() {
-            if sockets::peer(socket.as_raw_fd()) == streams::with(self.id, |it| it.worker) {
+            if sockets::peer_pid(socket.as_raw_fd())
+                == streams::with_stream(self.id, |it| it.worker)
+            {
                 self.detach(true, now);
                 self.feed = Feed::new(socket).ok();
                 self.waiter.forget();
@@ -274,12 +277,12 @@ impl Receiver {
     }
 
     fn start(&mut self, command: &[u8]) {
-        streams::with(self.id, |stream| {
+        streams::with_stream(self.id, |stream| {
             stream.command = Inline::new(command);
             stream.wake_receiver();
         });
         let position = self.id.durable_position();
-        progress::reach(self.id.origin, position);
+        progress::advance_to(self.id.origin, position);
         (self.flushed, self.is_first_start) = (position, self.id.noted_position().is_none());
         self.feed
             .iter_mut()
@@ -316,7 +319,7 @@ impl Receiver {
                 .slot_start
                 .filter(|_| std::mem::take(&mut self.is_first_start))
             {
-                feed.push(&wire::start(start));
+                feed.push(&wire::start_message(start));
             }
             if is_tick && upstream.intake.is_reply_requested {
                 feed.push_keepalive(true);
@@ -354,7 +357,7 @@ impl Receiver {
         pgrx::warning!("{text}");
         self.disconnect();
         self.feed.iter_mut().for_each(|feed| feed.fail(&text));
-        streams::with(self.id, |stream| {
+        streams::with_stream(self.id, |stream| {
             (stream.stored, stream.synced) = Default::default()
         });
         // Relays have left out what was in it.
@@ -395,9 +398,9 @@ impl Receiver {
         let ready = match upstream.and_then(Upstream::awaited) {
             None => self.waiter.wait(interests, time_ms),
             Some((node, position, on_disk)) => {
-                let missing = || streams::missing(node, position, on_disk);
+                let missing = || streams::missing_origin(node, position, on_disk);
                 // The check is repeated after it has begun to listen, so that no wake-up is lost.
-                progress::listening(missing().unwrap_or(0), || {
+                progress::while_listening(missing().unwrap_or(0), || {
                     self.waiter
                         .wait(interests, missing().map_or(0, |_| time_ms))
                 })

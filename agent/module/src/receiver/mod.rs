@@ -29,8 +29,8 @@ pub extern "C-unwind" fn pgaa_receiver_main(origin: pg_sys::Datum) {
     background_worker::initialise(pg_sys::InvalidOid);
     // SAFETY: the callback takes no argument.
     unsafe { pg_sys::on_shmem_exit(Some(on_exit), 0.into()) };
-    if let Some(id) = claim(origin.value() as u16)
-        && let Err(error) = run(id)
+    if let Some(id) = claim_stream(origin.value() as u16)
+        && let Err(error) = run_receiver(id)
     {
         pgrx::warning!(
             "the spool of subscription {} can't be used: {error}",
@@ -40,7 +40,7 @@ pub extern "C-unwind" fn pgaa_receiver_main(origin: pg_sys::Datum) {
 }
 
 /// `None` if the stream has a receiver already, or no longer exists.
-fn claim(origin: u16) -> Option<StreamId> {
+fn claim_stream(origin: u16) -> Option<StreamId> {
     streams::with_all(|all| {
         let stream = all
             .iter_mut()
@@ -50,14 +50,14 @@ fn claim(origin: u16) -> Option<StreamId> {
     })
 }
 
-fn run(id: StreamId) -> io::Result<()> {
+fn run_receiver(id: StreamId) -> io::Result<()> {
     let spool = Spool::open(id.directory(), id.durable_position())?;
     // Nobody else can guess the name, and take it first.
     let socket = RandomState::new().hash_one(id.origin);
     let name = streams::socket_directory(socket) + "/.s.PGSQL.1";
     let listener = UnixListener::bind_addr(&SocketAddr::from_abstract_name(name)?)?;
     listener.set_nonblocking(true)?;
-    streams::with(id, |stream| stream.socket = Some(socket));
+    streams::with_stream(id, |stream| stream.socket = Some(socket));
     Receiver::new(id, spool, listener).run()
 }
 
@@ -73,6 +73,6 @@ extern "C-unwind" fn on_exit(_code: c_int, _argument: pg_sys::Datum) {
     });
 }
 
-fn unwritable(error: io::Error) -> String {
+fn unwritable_message(error: io::Error) -> String {
     format!("this node can't write the stream to its spool: {error}")
 }

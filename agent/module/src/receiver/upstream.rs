@@ -171,7 +171,9 @@ impl Upstream {
             while self
                 .intake
                 .unmet
-                .pop_if(|(node, position)| streams::missing(*node, *position, false).is_none())
+                .pop_if(|(node, position)| {
+                    streams::missing_origin(*node, *position, false).is_none()
+                })
                 .is_some()
             {}
             if !has_room || !self.intake.unmet.is_empty() {
@@ -185,7 +187,10 @@ impl Upstream {
                 bytes += message.len();
                 match wire::read_start(message) {
                     Some(start) => check_start(self.id, *self.slot_start.insert(start), spool),
-                    None => self.intake.take(message, spool).map_err(super::unwritable),
+                    None => self
+                        .intake
+                        .take(message, spool)
+                        .map_err(super::unwritable_message),
                 }
             })?;
             match taken.transpose()? {
@@ -205,7 +210,7 @@ impl Upstream {
         if !self.is_streaming() || demand == Demand::Nothing && !is_tick {
             return Ok(());
         }
-        let applied = progress::visible(self.id.origin).min(self.confirmed);
+        let applied = progress::visible_position(self.id.origin).min(self.confirmed);
         // PostgreSQL ignores a standby that has flushed nothing.
         let flushed = flushed
             .min(self.intake.reached)
@@ -268,7 +273,8 @@ impl Upstream {
                 .push_back((reached, std::mem::take(&mut self.intake.causes)));
         }
         let is_covered = |(_, causes): &mut (u64, Causes)| {
-            causes.retain(|node, position| streams::missing(*node, *position, true).is_some());
+            causes
+                .retain(|node, position| streams::missing_origin(*node, *position, true).is_some());
             causes.is_empty()
         };
         while let Some((position, _)) = self.unconfirmed.pop_front_if(is_covered) {

@@ -69,7 +69,7 @@ pub fn note_applied(commit: Commit, position: u64) {
 }
 
 /// Is this a backdated commit behind a position of its node? `None` if that is no longer known.
-pub fn follows(commit: Commit, position: u64) -> Option<bool> {
+pub fn follows_position(commit: Commit, position: u64) -> Option<bool> {
     match progress::commit_times(commit.origin)
         .backdated_until
         .load(SeqCst)

@@ -38,10 +38,10 @@ pub fn install() {
 
 /// The result of `pgaa.key_index()`.
 pub fn key_index(table: pg_sys::Oid) -> Option<pg_sys::Oid> {
-    cached(&KEYS, table, || look_up_key(table))
+    get_or_load(&KEYS, table, || look_up_key(table))
 }
 
-pub fn cached<T: Clone>(
+pub fn get_or_load<T: Clone>(
     cache: &'static LocalKey<Cache<T>>,
     table: pg_sys::Oid,
     look_up: impl Fn() -> Option<T>,
@@ -97,7 +97,7 @@ extern "C-unwind" fn on_invalidation(_argument: pg_sys::Datum, table: pg_sys::Oi
             table => drop(all.borrow_mut().remove(&table)),
         }
     }
-    super::executors::invalidate(table);
+    super::executors::invalidate_table(table);
     // These fail only while the process exits.
     let _ = KEYS.try_with(|all| forget(all, table));
     let _ = IDENTITIES.try_with(|all| forget(all, table));

@@ -26,7 +26,7 @@ thread_local! {
 }
 
 /// The age of a row, by its raw xmin, which freezing preserves.
-pub fn age(row: Row) -> Age {
+pub fn row_age(row: Row) -> Age {
     let (xmin, frozen) = (row.raw_xmin(), row.is_frozen());
     // SAFETY: reads the state of this process.
     if unsafe { pg_sys::TransactionIdIsCurrentTransactionId(xmin.into()) } {
@@ -98,7 +98,7 @@ fn oldest_local_commit() -> Option<i64> {
 /// Has the transaction with this commit time changed the schema? Unlike its ID, the time is also that of its
 /// subtransactions and of repairs.
 pub fn changed_schema(at: i64) -> bool {
-    let now = schema_version::invalidations();
+    let now = schema_version::invalidation_count();
     let known = SCHEMA_TIMES.take().filter(|(read_at, _)| *read_at == now);
     let times = known.map_or_else(schema_times, |(_, times)| times);
     let answer = times.contains(&at);

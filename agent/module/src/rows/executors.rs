@@ -11,7 +11,7 @@ use std::mem::ManuallyDrop;
 /// A transaction that writes more tables in turn gets a new state for each row.
 const TABLES_MAX: usize = 32;
 
-struct Kept {
+struct CachedExecutor {
     /// `None` while it is in use. It is dropped before its table.
     executor: Option<Executor<'static>>,
     table: OpenRelation,
@@ -19,23 +19,23 @@ struct Kept {
 
 // After an error the worker exits, and the rollback frees these.
 thread_local! {
-    static KEPT: RefCell<ManuallyDrop<Vec<Kept>>> = const { RefCell::new(ManuallyDrop::new(Vec::new())) };
+    static KEPT: RefCell<ManuallyDrop<Vec<CachedExecutor>>> = const { RefCell::new(ManuallyDrop::new(Vec::new())) };
     static IS_STALE: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Call it before a worker writes a row of this table, which must be locked. [`release`] must precede all else that its
+/// Call it before a worker writes a row of this table, which must be locked. [`release_all`] must precede all else that its
 /// transaction does.
-pub fn keep(table: &Relation) {
-    let is_kept = |all: &[Kept]| all.iter().any(|it| it.table.oid() == table.oid());
+pub fn keep_open(table: &Relation) {
+    let is_kept = |all: &[CachedExecutor]| all.iter().any(|it| it.table.oid() == table.oid());
     // A subtransaction can't release what its parent has opened, and would release its own.
     if pg::is_in_subtransaction() || !IS_STALE.get() && KEPT.with_borrow(|all| is_kept(all)) {
         return;
     }
     // A trigger may truncate or alter another table, which must not be open then.
-    let is_plain =
-        !internal_trigger::has_replica_triggers(table) && pg::generated::columns(table).is_empty();
+    let is_plain = !internal_trigger::has_replica_triggers(table)
+        && pg::generated::stored_columns(table).is_empty();
     if !is_plain || IS_STALE.get() || KEPT.with_borrow(|all| all.len()) == TABLES_MAX {
-        release();
+        release_all();
     }
     if let Some(table) = is_plain
         .then(|| OpenRelation::cached(table.oid()))
@@ -50,26 +50,26 @@ pub fn keep(table: &Relation) {
         };
         executor.skip_triggers();
         let executor = Some(executor);
-        KEPT.with_borrow_mut(|all| all.push(Kept { executor, table }));
+        KEPT.with_borrow_mut(|all| all.push(CachedExecutor { executor, table }));
     }
 }
 
 /// Closes all tables. Call it outside of subtransactions.
-pub fn release() {
+pub fn release_all() {
     IS_STALE.set(false);
     drop(KEPT.with_borrow_mut(|all| std::mem::take(&mut **all)));
 }
 
 /// A table's definition has changed; with the invalid OID, that of any.
-pub(super) fn invalidate(table: Oid) {
-    let is_meant = |it: &Kept| table == Oid::INVALID || it.table.oid() == table;
+pub(super) fn invalidate_table(table: Oid) {
+    let is_meant = |it: &CachedExecutor| table == Oid::INVALID || it.table.oid() == table;
     if KEPT.try_with(|all| all.borrow().iter().any(is_meant)) == Ok(true) {
         IS_STALE.set(true);
     }
 }
 
 /// Runs `work` with the state that is kept for the table, or else with a new one.
-pub fn with<'a, T>(table: &'a Relation, work: impl FnOnce(&mut Executor<'a>) -> T) -> T {
+pub fn with_executor<'a, T>(table: &'a Relation, work: impl FnOnce(&mut Executor<'a>) -> T) -> T {
     let exchange = |executor| {
         KEPT.with_borrow_mut(|all| {
             let kept = all.iter_mut().find(|it| it.table.oid() == table.oid())?;

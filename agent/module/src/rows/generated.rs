@@ -2,7 +2,7 @@
 //! author's session.
 
 use super::{Column, Table, Values};
-use crate::pg::generated::compute;
+use crate::pg::generated::compute_value;
 use crate::pg::{self, Row};
 use pgrx::pg_sys::Datum;
 
@@ -45,7 +45,7 @@ impl<'t> Table<'t> {
                 .any(|input| input.differs(*base, row))
         }) {
             Some(base) => base.datum(column.number),
-            None => pg::with_transaction_snapshot(|| compute(row, column.number)),
+            None => pg::with_transaction_snapshot(|| compute_value(row, column.number)),
         }
     }
 

@@ -19,7 +19,7 @@ pub const SEND: &[u8] = b"~pgaa_send";
 pub unsafe extern "C-unwind" fn replace_trigger(call: Call) -> pg_sys::Datum {
     pg::require_superuser();
     if let Some(trigger) = call.oid(4) {
-        remove(trigger);
+        drop_trigger(trigger);
     }
     if let (Some(table), Some(name), Some(function), Some(enabled)) =
         (call.oid(0), call.get(1), call.oid(2), call.get(3))
@@ -77,7 +77,7 @@ impl Definition<'_> {
     }
 }
 
-pub fn remove(trigger: pg_sys::Oid) {
+pub fn drop_trigger(trigger: pg_sys::Oid) {
     let address = pg_sys::ObjectAddress {
         classId: pg_sys::TriggerRelationId,
         objectId: trigger,
@@ -89,10 +89,10 @@ pub fn remove(trigger: pg_sys::Oid) {
 }
 
 /// Disables our triggers with these names in a statement's copy of a table's triggers.
-pub fn hide(triggers: &mut pg_sys::TriggerDesc, names: &[&[u8]]) {
+pub fn hide_triggers(triggers: &mut pg_sys::TriggerDesc, names: &[&[u8]]) {
     let before_row = pg_sys::TRIGGER_TYPE_BEFORE | pg_sys::TRIGGER_TYPE_ROW;
     let mut other_events = 0;
-    for trigger in all(triggers) {
+    for trigger in all_triggers(triggers) {
         let kind = trigger.tgtype as u32;
         if names.iter().any(|name| is_named(trigger, name)) {
             trigger.tgenabled = pg_sys::TRIGGER_DISABLED as c_char;
@@ -106,9 +106,9 @@ pub fn hide(triggers: &mut pg_sys::TriggerDesc, names: &[&[u8]]) {
 
 /// Triggers fire in the order of their names, and names that are not ASCII come after ours.
 pub fn send_last(triggers: &mut pg_sys::TriggerDesc) {
-    let all = all(triggers);
-    if let Some(place) = all.iter().position(|trigger| is_named(trigger, SEND)) {
-        all[place..].rotate_left(1);
+    let all = all_triggers(triggers);
+    if let Some(index) = all.iter().position(|trigger| is_named(trigger, SEND)) {
+        all[index..].rotate_left(1);
     }
 }
 
@@ -116,7 +116,7 @@ pub fn send_last(triggers: &mut pg_sys::TriggerDesc) {
 pub fn only_ours_precede_updates(triggers: &mut pg_sys::TriggerDesc) -> bool {
     let kind = pg_sys::TRIGGER_TYPE_BEFORE | pg_sys::TRIGGER_TYPE_ROW | pg_sys::TRIGGER_TYPE_UPDATE;
     triggers.trig_update_before_row
-        && all(triggers)
+        && all_triggers(triggers)
             .iter()
             .all(|it| it.tgisinternal || it.tgtype as u32 & kind != kind)
 }
@@ -145,7 +145,7 @@ pub fn has_replica_triggers(table: &Relation) -> bool {
     !table.triggers().iter().all(is_silent)
 }
 
-fn all(triggers: &mut pg_sys::TriggerDesc) -> &mut [pg_sys::Trigger] {
+fn all_triggers(triggers: &mut pg_sys::TriggerDesc) -> &mut [pg_sys::Trigger] {
     // SAFETY: PostgreSQL makes a descriptor only for one trigger or more.
     unsafe { std::slice::from_raw_parts_mut(triggers.triggers, triggers.numtriggers as usize) }
 }

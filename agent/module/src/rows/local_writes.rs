@@ -82,8 +82,8 @@ pub extern "C-unwind" fn note_write(table: &Relation) {
     if last != table.oid() && !is_ours() {
         let all = table
             .referenced_tables()
-            .fold(known, |all, it| all | bit(it));
-        WRITTEN.set((table.oid(), all | bit(table.oid())));
+            .fold(known, |all, it| all | table_bit(it));
+        WRITTEN.set((table.oid(), all | table_bit(table.oid())));
     }
 }
 
@@ -92,7 +92,7 @@ pub extern "C-unwind" fn note_write(table: &Relation) {
 pub extern "C-unwind" fn note_removal(table: Oid) {
     let (last, known) = REMOVED.get();
     if !worker::applies_for_mesh() {
-        return anomalies::note();
+        return anomalies::count_one();
     } else if last == table {
         return;
     }
@@ -100,7 +100,7 @@ pub extern "C-unwind" fn note_removal(table: Oid) {
     // SAFETY: a catalog lookup, whose result is a new list of OIDs.
     let parents = unsafe {
         let look_up = || pg_sys::ffi::pg_guard_ffi_boundary(|| get_partition_ancestors(table));
-        pg::oids(
+        pg::list_oids(
             pg_sys::get_rel_relispartition(table)
                 .then(look_up)
                 .unwrap_or_default(),
@@ -108,7 +108,7 @@ pub extern "C-unwind" fn note_removal(table: Oid) {
     };
     REMOVED.set((
         table,
-        parents.fold(known | bit(table), |all, it| all | bit(it)),
+        parents.fold(known | table_bit(table), |all, it| all | table_bit(it)),
     ));
 }
 
@@ -125,18 +125,18 @@ pub fn check_removals(seen: impl FnOnce() -> Option<u64>) {
         let may_be_prepared = unsafe { max_prepared_xacts } > 0;
         !may_be_prepared
             && seen >= WRITES.get().known_from.load(SeqCst)
-            && slots(removed).all(is_seen)
+            && slots_in(removed).all(is_seen)
     };
     if removed != 0 && !seen().is_some_and(has_seen_all) {
-        anomalies::note();
+        anomalies::count_one();
     }
 }
 
-fn bit(table: Oid) -> Slots {
+fn table_bit(table: Oid) -> Slots {
     1 << (table.to_u32() % SLOTS)
 }
 
-fn slots(mut bits: Slots) -> impl Iterator<Item = &'static Slot> {
+fn slots_in(mut bits: Slots) -> impl Iterator<Item = &'static Slot> {
     std::iter::from_fn(move || {
         let index = (bits != 0).then(|| bits.trailing_zeros())?;
         bits &= bits - 1;
@@ -148,10 +148,10 @@ fn on_transaction(event: XactEvent::Type) {
     let (_, written) = WRITTEN.replace((Oid::INVALID, 0));
     if event == XactEvent::XACT_EVENT_PRE_COMMIT {
         COMMITTING.set(written);
-        slots(written).for_each(|slot| _ = slot.committing.fetch_add(1, SeqCst));
+        slots_in(written).for_each(|slot| _ = slot.committing.fetch_add(1, SeqCst));
         return;
     }
-    for slot in slots(COMMITTING.take()) {
+    for slot in slots_in(COMMITTING.take()) {
         // SAFETY: copies a variable of this process. After an abort it is that of an earlier commit.
         slot.committed
             .fetch_max(unsafe { pg_sys::XactLastCommitEnd }, SeqCst);

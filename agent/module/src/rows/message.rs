@@ -1,7 +1,7 @@
 //! Rows of `pgaa.row_change`. A table's row travels as a `text[]`: the name of each column, then its value.
 
-use crate::mesh::own_table::{self, split};
-use crate::pg::{self, text};
+use crate::mesh::own_table::{self, split_nulls};
+use crate::pg::{self, text_datum};
 use pgrx::pg_sys;
 use std::ffi::{CString, c_char};
 use std::ptr::null_mut;
@@ -14,11 +14,11 @@ pub type Message = [Option<pg_sys::Datum>; 4];
 
 const ALIGNMENT: c_char = pg_sys::TYPALIGN_INT as c_char;
 
-pub fn encode(row: &RowText) -> pg_sys::Datum {
+pub fn encode_row(row: &RowText) -> pg_sys::Datum {
     let elements = row
         .iter()
-        .flat_map(|(name, value)| [Some(text(name)), value.as_deref().map(text)]);
-    let (mut values, mut nulls) = split(elements);
+        .flat_map(|(name, value)| [Some(text_datum(name)), value.as_deref().map(text_datum)]);
+    let (mut values, mut nulls) = split_nulls(elements);
     let mut length = values.len() as i32;
     // SAFETY: both vectors have this length, and the values are texts.
     unsafe {
@@ -40,7 +40,7 @@ pub fn encode(row: &RowText) -> pg_sys::Datum {
 /// # Safety
 ///
 /// `array` must be a `text[]`.
-pub unsafe fn decode(array: pg_sys::Datum) -> RowText {
+pub unsafe fn decode_row(array: pg_sys::Datum) -> RowText {
     let (mut values, mut nulls, mut length) = (null_mut(), null_mut(), 0);
     // SAFETY: PostgreSQL returns `length` elements, and only those that are not null are read.
     unsafe {
@@ -55,8 +55,8 @@ pub unsafe fn decode(array: pg_sys::Datum) -> RowText {
             &mut nulls,
             &mut length,
         );
-        let element = |place: usize| {
-            (!*nulls.add(place)).then(|| pg::c_string(*values.add(place)).to_owned())
+        let element = |index: usize| {
+            (!*nulls.add(index)).then(|| pg::c_string(*values.add(index)).to_owned())
         };
         (0..length as usize / 2)
             .map(|pair| (element(2 * pair).unwrap_or_default(), element(2 * pair + 1)))
@@ -69,5 +69,5 @@ pub unsafe fn decode(array: pg_sys::Datum) -> RowText {
 /// The values must have the types of their columns.
 pub unsafe fn emit(message: Message) {
     // SAFETY: the caller's promise.
-    unsafe { own_table::emit(c"row_change", &message) }
+    unsafe { own_table::insert_transient(c"row_change", &message) }
 }

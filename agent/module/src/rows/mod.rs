@@ -18,5 +18,5 @@ pub mod table;
 pub mod unique;
 
 pub use cache::key_index;
-pub use message::{RowText, decode, encode};
+pub use message::{RowText, decode_row, encode_row};
 pub use table::{Column, Table, Values, value_in};

@@ -1,10 +1,10 @@
 //! What the catalog says about `@merge(rows)`, and the keys that merged rows have given up: see `docs/design/merge.md`.
 
-use super::cache::{REFERENCES, cached};
+use super::cache::{REFERENCES, get_or_load};
 use crate::mesh::own_function::{call_with, find_own_function};
 use crate::mesh::own_table::KeyedTable;
 use crate::pg::{self, Row};
-use crate::rows::{RowText, decode, encode};
+use crate::rows::{RowText, decode_row, encode_row};
 use pgrx::pg_sys::{self, OIDOID, Oid};
 use pgrx::{FromDatum, IntoDatum};
 use std::ffi::CString;
@@ -29,29 +29,29 @@ pub struct Reference {
 /// Has this index or its constraint the mark?
 pub fn is_marked(index: Oid) -> bool {
     // SAFETY: the function takes an OID, and returns a boolean.
-    let ask = |function| unsafe { call_with(function, &[index.into()]) };
+    let call = |function| unsafe { call_with(function, &[index.into()]) };
     find_own_function(c"merges_rows", &[OIDOID])
-        .and_then(ask)
+        .and_then(call)
         .is_some_and(|answer| answer.value() != 0)
 }
 
 /// `None` for a table without any.
-pub fn references(table: Oid) -> Option<Rc<[Reference]>> {
-    cached(&REFERENCES, table, || {
+pub fn merged_references(table: Oid) -> Option<Rc<[Reference]>> {
+    get_or_load(&REFERENCES, table, || {
         let function = find_own_function(c"merged_references", &[OIDOID])?;
         // SAFETY: the function takes an OID, and returns an int8[] without nulls.
         let numbers =
             unsafe { Vec::<i64>::from_datum(call_with(function, &[table.into()])?, false) }?;
         let all: Rc<[Reference]> = numbers
             .split(|number| *number == -1)
-            .filter_map(parse)
+            .filter_map(parse_reference)
             .collect();
         (!all.is_empty()).then_some(all)
     })
 }
 
 /// As `pgaa.merged_references()` returns it.
-fn parse(numbers: &[i64]) -> Option<Reference> {
+fn parse_reference(numbers: &[i64]) -> Option<Reference> {
     let [root, is_own_key, count, rest @ ..] = numbers else {
         return None;
     };
@@ -65,16 +65,16 @@ fn parse(numbers: &[i64]) -> Option<Reference> {
 }
 
 /// The key of the row into which the one with this key was merged.
-pub fn survivor(root: Oid, key: &[CString]) -> Option<Vec<CString>> {
+pub fn survivor_key(root: Oid, key: &[CString]) -> Option<Vec<CString>> {
     let stored = KeyedTable::open(c"merged_key", pg_sys::AccessShareLock)?;
     // SAFETY: the column is a text[].
-    let pairs = unsafe { decode(stored.find(hash(root, key))?.datum(2)?) };
+    let pairs = unsafe { decode_row(stored.find(hash_key(root, key))?.datum(2)?) };
     pairs.iter().map(|(lost, _)| lost).eq(key).then_some(())?;
     pairs.into_iter().map(|(_, kept)| kept).collect()
 }
 
 /// Remembers that the row with one key was merged into that with another.
-pub fn remember(root: Oid, lost: &[CString], kept: &[CString]) {
+pub fn remember_merge(root: Oid, lost: &[CString], kept: &[CString]) {
     let Some(stored) = KeyedTable::open(c"merged_key", pg_sys::RowExclusiveLock) else {
         pgrx::error!("pgaa.merged_key is missing");
     };
@@ -83,7 +83,7 @@ pub fn remember(root: Oid, lost: &[CString], kept: &[CString]) {
         .cloned()
         .zip(kept.iter().cloned().map(Some))
         .collect();
-    let hash = hash(root, lost);
+    let hash = hash_key(root, lost);
     let replaced: Option<Row> = stored.lock(hash);
     // SAFETY: the columns are an int8, a text[] and a timestamptz.
     unsafe {
@@ -91,7 +91,7 @@ pub fn remember(root: Oid, lost: &[CString], kept: &[CString]) {
             replaced,
             &[
                 hash.into_datum(),
-                Some(encode(&pairs)),
+                Some(encode_row(&pairs)),
                 Some(pg::now().into()),
             ],
         )
@@ -99,7 +99,7 @@ pub fn remember(root: Oid, lost: &[CString], kept: &[CString]) {
 }
 
 /// PostgreSQL's hash function stays the same across upgrades.
-fn hash(root: Oid, key: &[CString]) -> i64 {
+fn hash_key(root: Oid, key: &[CString]) -> i64 {
     let bytes: Vec<u8> = key
         .iter()
         .flat_map(|part| part.as_bytes_with_nul())

@@ -6,7 +6,7 @@ use crate::pg::{self, OpenRelation, Relation, Row, Scan};
 use pgrx::pg_sys;
 
 /// Where a row is: block and offset.
-pub type Place = (u32, u16);
+pub type TupleId = (u32, u16);
 
 /// `BTEqualStrategyNumber`
 const EQUAL: u16 = 3;
@@ -26,12 +26,12 @@ impl Access {
         let whole = !index.is_partial();
         let usable =
             whole && index.index().indisvalid && index.class().relam == pg_sys::BTREE_AM_OID;
-        let key = |place: usize| {
-            let number = index.key_columns()[place];
+        let key = |position: usize| {
+            let number = index.key_columns()[position];
             let (_, value) = values
                 .iter()
                 .find(|(column, _)| usable && column.number == number)?;
-            Some(equality(&index, place, *value))
+            Some(equality_key(&index, position, *value))
         };
         let mut keys: Vec<_> = (0..index.key_columns().len())
             .map(key)
@@ -65,7 +65,7 @@ impl Access {
     }
 
     /// The first row that `accepts` takes. That function must not keep memory of PostgreSQL.
-    pub fn find(mut self, table: &Table, mut accepts: impl FnMut(Row) -> bool) -> Option<Place> {
+    pub fn find(mut self, table: &Table, mut accepts: impl FnMut(Row) -> bool) -> Option<TupleId> {
         let mut scratch = Scratch::new(c"pgaa row search");
         // SAFETY: registering copies the snapshot.
         let snapshot = unsafe { pg_sys::RegisterSnapshot(pg_sys::GetLatestSnapshot()) };
@@ -75,7 +75,7 @@ impl Access {
             match scan.next_row() {
                 // SAFETY: the result is a boolean.
                 Some(row) if !unsafe { scratch.run(|| accepts(row)) } => {}
-                row => break row.map(Row::place),
+                row => break row.map(Row::tuple_id),
             }
         };
         drop(scan);
@@ -86,12 +86,12 @@ impl Access {
 }
 
 /// The condition that a key column of a B-tree has this value.
-pub fn equality(
+pub fn equality_key(
     index: &Relation,
-    place: usize,
+    position: usize,
     value: Option<pg_sys::Datum>,
 ) -> pg_sys::ScanKeyData {
-    let number = index.key_columns()[place];
+    let number = index.key_columns()[position];
     let flags = value.map_or(pg_sys::SK_ISNULL | pg_sys::SK_SEARCHNULL, |_| 0);
     let mut key = pg_sys::ScanKeyData::default();
     // SAFETY: the index's arrays have an entry for each key column.
@@ -102,8 +102,8 @@ pub fn equality(
             number,
             EQUAL,
             pg_sys::InvalidOid,
-            *(*index.as_ptr()).rd_indcollation.add(place),
-            equality_function(index, place),
+            *(*index.as_ptr()).rd_indcollation.add(position),
+            equality_function(index, position),
             value.unwrap_or(0.into()),
         );
     }
@@ -111,30 +111,30 @@ pub fn equality(
 }
 
 /// The function of that condition.
-pub fn equality_function(index: &Relation, place: usize) -> pg_sys::Oid {
+pub fn equality_function(index: &Relation, position: usize) -> pg_sys::Oid {
     // SAFETY: the index's arrays have an entry for each key column.
     unsafe {
-        let family = *(*index.as_ptr()).rd_opfamily.add(place);
-        let operand = *(*index.as_ptr()).rd_opcintype.add(place);
+        let family = *(*index.as_ptr()).rd_opfamily.add(position);
+        let operand = *(*index.as_ptr()).rd_opcintype.add(position);
         let operator = pg_sys::get_opfamily_member(family, operand, operand, EQUAL as i16);
         pg_sys::get_opcode(operator)
     }
 }
 
 /// A copy of the row at this place, locked. `None` if it was updated or deleted.
-pub fn lock<'a>(table: &Table<'a>, place: Place) -> Option<Row<'a>> {
+pub fn lock_row<'a>(table: &Table<'a>, tuple_id: TupleId) -> Option<Row<'a>> {
     // SAFETY: a `Table` is a heap.
-    unsafe { pg::lock_row(table.relation, place, pg::RowLock::NoKeyUpdate) }
+    unsafe { pg::lock_row(table.relation, tuple_id, pg::RowLock::NoKeyUpdate) }
 }
 
 /// Searches until the row that is found can be locked.
 pub fn find_and_lock<'a>(
     table: &Table<'a>,
-    mut find: impl FnMut() -> Option<Place>,
+    mut find: impl FnMut() -> Option<TupleId>,
 ) -> Option<Row<'a>> {
     loop {
         pgrx::check_for_interrupts!();
-        if let Some(row) = lock(table, find()?) {
+        if let Some(row) = lock_row(table, find()?) {
             return Some(row);
         }
     }

@@ -3,7 +3,7 @@
 //! One search reads an index or the whole table. When the searches of a transaction have taken about as long as hashing
 //! all rows would, it does that, so a bulk change takes linear time.
 
-use super::scan::{self, Access, Place};
+use super::scan::{self, Access, TupleId};
 use super::table::{Table, Values};
 use crate::pg::Row;
 use pgrx::pg_sys;
@@ -27,7 +27,7 @@ pub struct History {
     spent: Duration,
     /// The columns that were hashed.
     columns: Vec<i16>,
-    hashes: BTreeSet<(u32, Place)>,
+    hashes: BTreeSet<(u32, TupleId)>,
     /// How many rows the transaction had inserted when all rows were hashed.
     complete_at: Option<i64>,
 }
@@ -58,14 +58,14 @@ impl History {
                 .all(|(column, text)| column.text_in(row) == *text)
                 && eligible(row)
         };
-        let hash = hash(values, wanted);
+        let hash = hash_values(values, wanted);
         let hashed = std::iter::from_fn(|| self.take(hash))
-            .filter_map(|place| scan::lock(table, place))
+            .filter_map(|tuple_id| scan::lock_row(table, tuple_id))
             .find(|row| matches(*row));
         if hashed.is_some()
             || self
                 .complete_at
-                .is_some_and(|count| count == inserted(table))
+                .is_some_and(|count| count == inserted_count(table))
         {
             return hashed;
         }
@@ -74,7 +74,7 @@ impl History {
         let found = scan::find_and_lock(table, || access.clone().find(table, matches));
         // One search alone, such as a wait for a lock, is no bulk change.
         if !self.spent.is_zero() && self.spent > HASHING_A_PAGE * table.relation.blocks() {
-            self.hash_rows(table, values, found.map(Row::place).unwrap_or_default());
+            self.hash_rows(table, values, found.map(Row::tuple_id).unwrap_or_default());
         } else {
             self.spent += began.elapsed().saturating_sub(FAST_SEARCH);
         }
@@ -84,11 +84,12 @@ impl History {
     /// Notes the new version of a row that was found by these values.
     pub fn add(&mut self, values: &Values<'_>, row: Row) {
         if self.complete_at.is_some() {
-            self.hashes.insert((hash(values, row), row.place()));
+            self.hashes
+                .insert((hash_values(values, row), row.tuple_id()));
         }
     }
 
-    fn take(&mut self, hash: u32) -> Option<Place> {
+    fn take(&mut self, hash: u32) -> Option<TupleId> {
         let entry = *self
             .hashes
             .range((hash, (0, 0))..)
@@ -99,26 +100,26 @@ impl History {
     }
 
     /// Of a table with too many rows it takes those from `next` on: statements mostly change rows in their order.
-    fn hash_rows(&mut self, table: &Table, values: &Values<'_>, next: Place) {
+    fn hash_rows(&mut self, table: &Table, values: &Values<'_>, next: TupleId) {
         self.hashes.clear();
-        let read = |from: Place| {
+        let read = |from: TupleId| {
             let mut hashes = Vec::new();
             let full = Access::default().find(table, |row| {
-                if row.place() >= from {
-                    hashes.push((hash(values, row), row.place()));
+                if row.tuple_id() >= from {
+                    hashes.push((hash_values(values, row), row.tuple_id()));
                 }
                 hashes.len() >= HASHED_MAX
             });
             (hashes, full.is_none())
         };
         let all = Some(read((0, 0))).filter(|(_, complete)| *complete);
-        self.complete_at = all.as_ref().map(|_| inserted(table));
+        self.complete_at = all.as_ref().map(|_| inserted_count(table));
         self.hashes = all.unwrap_or_else(|| read(next)).0.into_iter().collect();
         self.spent = Duration::ZERO;
     }
 }
 
-fn hash(values: &Values<'_>, row: Row) -> u32 {
+fn hash_values(values: &Values<'_>, row: Row) -> u32 {
     let mut hasher = DefaultHasher::new();
     for (column, _) in values {
         column.text_in(row).hash(&mut hasher);
@@ -126,7 +127,7 @@ fn hash(values: &Values<'_>, row: Row) -> u32 {
     hasher.finish() as u32
 }
 
-fn inserted(table: &Table) -> i64 {
+fn inserted_count(table: &Table) -> i64 {
     // SAFETY: the function takes an OID and returns a bigint.
     unsafe {
         pgrx::direct_function_call(

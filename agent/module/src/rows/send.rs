@@ -5,7 +5,7 @@
 
 use super::cache::key_index;
 use super::merge;
-use super::message::{self, encode};
+use super::message::{self, encode_row};
 use super::table::fits_partition;
 use super::table::{Table, Values};
 use crate::mesh::scope::{self, Identity, Scope};
@@ -46,7 +46,7 @@ pub extern "C-unwind" fn send_row_change(call: Call) -> pg_sys::Datum {
     let table = unsafe { Table::new(trigger.table) };
     // PostgreSQL turns an update that leaves the partition into a delete and an insert, which are sent as such.
     if sends && new.is_none_or(|new| fits_partition(&table, new)) {
-        send(&table, old, new.map(|new| as_stored(&table, &trigger, new)));
+        send_change(&table, old, new.map(|new| as_stored(&table, &trigger, new)));
     }
     new.unwrap_or(old).tuple().into()
 }
@@ -59,7 +59,7 @@ fn as_stored<'a>(table: &Table<'a>, trigger: &RowTrigger, new: Row<'a>) -> Row<'
     }
     let value = |number| {
         if trigger.updated.contains(number) {
-            statement.run(|| pg::generated::compute(new, number))
+            statement.run(|| pg::generated::compute_value(new, number))
         } else {
             trigger.row.datum(number)
         }
@@ -75,9 +75,9 @@ fn as_stored<'a>(table: &Table<'a>, trigger: &RowTrigger, new: Row<'a>) -> Row<'
     }
 }
 
-pub fn send(table: &Table, old: Row, new: Option<Row>) {
+pub fn send_change(table: &Table, old: Row, new: Option<Row>) {
     if let Some(parts) =
-        merge::rules(table.oid()).and_then(|rules| merge::parts(table, &rules, old, new))
+        merge::rules_of(table.oid()).and_then(|rules| merge::record_parts(table, &rules, old, new))
     {
         return emit_change(table, false, &parts.old, Some(&parts.new));
     }
@@ -94,7 +94,7 @@ pub fn send(table: &Table, old: Row, new: Option<Row>) {
 
 pub fn emit_change(table: &Table, frees_key: bool, old: &Values<'_>, new: Option<&Values<'_>>) {
     let print = |values: &Values<'_>| {
-        encode(
+        encode_row(
             &values
                 .iter()
                 .map(|(column, value)| (column.name.clone(), column.text_of(*value)))
@@ -108,10 +108,10 @@ pub fn emit_change(table: &Table, frees_key: bool, old: &Values<'_>, new: Option
     let message = pg::with_settings_level(true, || {
         for (name, value) in OUTPUT {
             if needs_settings || quotes_all && name == c"quote_all_identifiers" {
-                pg::set(name, value, pg_sys::GucAction::GUC_ACTION_SAVE);
+                pg::set_parameter(name, value, pg_sys::GucAction::GUC_ACTION_SAVE);
             }
         }
-        let name = pg::text(&CString::new(table.relation.quoted_name()).unwrap_or_default());
+        let name = pg::text_datum(&CString::new(table.relation.quoted_name()).unwrap_or_default());
         let [old, new] = [Some(old), new].map(|values| values.map(print));
         [Some(frees_key.into()), Some(name), old, new]
     });

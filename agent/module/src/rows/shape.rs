@@ -2,8 +2,8 @@
 //!
 //! Texts are bytes in the database's encoding, which need not be UTF-8.
 
-use super::cache::{IDENTITIES, cached};
-use crate::pg::{self, OpenRelation, Relation, Row, bytes};
+use super::cache::{IDENTITIES, get_or_load};
+use crate::pg::{self, OpenRelation, Relation, Row, copy_bytes};
 use pgrx::pg_sys;
 use std::cmp::Ordering;
 
@@ -44,12 +44,12 @@ impl Shape {
     pub fn key_names(&self) -> impl Iterator<Item = &[u8]> {
         self.key
             .iter()
-            .map(|place| self.columns[*place].name.as_slice())
+            .map(|index| self.columns[*index].name.as_slice())
     }
 
     pub fn of(table: &Relation) -> Shape {
         let column = |column: &pg_sys::FormData_pg_attribute| Column {
-            name: pg::name(&column.attname).to_bytes().to_vec(),
+            name: pg::name_text(&column.attname).to_bytes().to_vec(),
             number: column.attnum,
             type_oid: column.atttypid,
         };
@@ -112,8 +112,8 @@ impl Row<'_> {
     /// `is_stored` are fetched.
     pub fn values(self, shape: &Shape, bytes_max: usize, is_stored: bool) -> Vec<Value> {
         let mut left = bytes_max;
-        let value = |(place, column): (usize, &Column)| {
-            if shape.key.contains(&place) {
+        let value = |(index, column): (usize, &Column)| {
+            if shape.key.contains(&index) {
                 return self.value(column, usize::MAX, true);
             }
             let value = self.value(column, left, is_stored);
@@ -139,7 +139,7 @@ impl Row<'_> {
             if varlena && pg_sys::toast_raw_datum_size(datum) > bytes_max {
                 return Value::TooLarge;
             }
-            bytes(pg_sys::OidOutputFunctionCall(output, datum))
+            copy_bytes(pg_sys::OidOutputFunctionCall(output, datum))
         };
         match text.len() > bytes_max {
             true => Value::TooLarge,
@@ -150,7 +150,7 @@ impl Row<'_> {
 
 /// The index that identifies the rows of a table.
 pub fn key_index(table: &Relation) -> Option<pg_sys::Oid> {
-    cached(&IDENTITIES, table.oid(), || find_key_index(table))
+    get_or_load(&IDENTITIES, table.oid(), || find_key_index(table))
 }
 
 fn find_key_index(table: &Relation) -> Option<pg_sys::Oid> {

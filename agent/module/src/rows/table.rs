@@ -1,6 +1,6 @@
 //! An open table, and the conversion of its rows from and to text.
 
-use super::cache::{COLUMNS, cached};
+use super::cache::{COLUMNS, get_or_load};
 use super::message::RowText;
 use super::shape;
 use crate::mesh::own_table;
@@ -58,7 +58,7 @@ impl<'t> Table<'t> {
         };
         Table {
             relation,
-            columns: cached(&COLUMNS, relation.oid(), read).unwrap_or_default(),
+            columns: get_or_load(&COLUMNS, relation.oid(), read).unwrap_or_default(),
         }
     }
 
@@ -98,9 +98,9 @@ impl<'t> Table<'t> {
 
     /// Leaves out the columns that the table doesn't have.
     pub fn parse(&self, row: &RowText) -> Values<'_> {
-        let one = |(place, (name, text)): (usize, &(CString, Option<CString>))| {
+        let one = |(index, (name, text)): (usize, &(CString, Option<CString>))| {
             // Nodes normally have their columns in the same order.
-            let mut candidates = self.columns.iter().skip(place).chain(self.columns.iter());
+            let mut candidates = self.columns.iter().skip(index).chain(self.columns.iter());
             let column = candidates.find(|column| column.name == *name)?;
             Some((column, text.as_deref().map(|text| column.parse(text))))
         };
@@ -182,7 +182,7 @@ impl<'t> Table<'t> {
             .zip(values)
             .map(|(number, value)| stored.next_if(|column| column.number == number).and(*value));
         // SAFETY: there is one value for each column, of that column's type.
-        unsafe { own_table::form(self.relation, values) }
+        unsafe { own_table::form_row(self.relation, values) }
     }
 }
 
@@ -200,10 +200,10 @@ impl Column {
         Column {
             is_generated: attribute.attgenerated != 0,
             inputs: (attribute.attgenerated.to_ne_bytes() == [pg_sys::ATTRIBUTE_GENERATED_STORED])
-                .then(|| pg::generated::inputs(table, attribute.attnum)),
+                .then(|| pg::generated::input_columns(table, attribute.attnum)),
             input,
             number: attribute.attnum,
-            name: pg::name(&attribute.attname).to_owned(),
+            name: pg::name_text(&attribute.attname).to_owned(),
             type_oid,
             declared_type: attribute.atttypid,
             length: (!attribute.attbyval).then_some(attribute.attlen),

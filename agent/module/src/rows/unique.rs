@@ -1,6 +1,6 @@
 //! Finds the row that keeps another one out of a table, before a write would fail on it.
 
-use super::cache::{UNIQUE_INDEXES, cached};
+use super::cache::{UNIQUE_INDEXES, get_or_load};
 use super::{Table, executors, same_rows, scan, shape};
 use crate::pg::{OpenRelation, Row};
 use pgrx::pg_sys::{self, Oid};
@@ -26,12 +26,13 @@ impl UniqueIndex {
 }
 
 /// May two rows differ in their key, or in another unique value?
-pub fn differs(table: &Table, one: Row, other: Row) -> bool {
-    let all = cached(&UNIQUE_INDEXES, table.oid(), || Some(read(table))).unwrap_or_default();
+pub fn may_differ(table: &Table, one: Row, other: Row) -> bool {
+    let all =
+        get_or_load(&UNIQUE_INDEXES, table.oid(), || Some(read_indexes(table))).unwrap_or_default();
     one.differs_in_key(other) || all.iter().any(|index| index.may_differ(table, one, other))
 }
 
-pub struct Rival<'a> {
+pub struct ConflictingRow<'a> {
     /// It is locked.
     pub row: Row<'a>,
     pub index: Vec<u8>,
@@ -42,8 +43,12 @@ pub struct Rival<'a> {
 }
 
 /// The row that `new` would meet. `old` is the stored row that it is to replace.
-pub fn find_rival<'a>(table: &Table<'a>, old: Option<Row>, new: Row) -> Option<Rival<'a>> {
-    let all = cached(&UNIQUE_INDEXES, table.oid(), || Some(read(table)))?;
+pub fn find_conflicting<'a>(
+    table: &Table<'a>,
+    old: Option<Row>,
+    new: Row,
+) -> Option<ConflictingRow<'a>> {
+    let all = get_or_load(&UNIQUE_INDEXES, table.oid(), || Some(read_indexes(table)))?;
     let may_collide =
         |index: &&UniqueIndex| old.is_none_or(|old| index.may_differ(table, old, new));
     let searched: Vec<Oid> = all
@@ -56,15 +61,16 @@ pub fn find_rival<'a>(table: &Table<'a>, old: Option<Row>, new: Row) -> Option<R
     }
     loop {
         pgrx::check_for_interrupts!();
-        let (oid, place) =
-            executors::with(table.relation, |it| it.find_rival(new, old, &searched))?;
-        if let Some(row) = scan::lock(table, place) {
+        let (oid, tuple_id) = executors::with_executor(table.relation, |it| {
+            it.find_conflicting(new, old, &searched)
+        })?;
+        if let Some(row) = scan::lock_row(table, tuple_id) {
             let found = all.iter().find(|index| index.oid == oid)?;
             let index = OpenRelation::index(oid, pg_sys::AccessShareLock)
                 .name()
                 .to_bytes()
                 .to_vec();
-            return Some(Rival {
+            return Some(ConflictingRow {
                 row,
                 index,
                 is_key: found.is_key,
@@ -75,7 +81,7 @@ pub fn find_rival<'a>(table: &Table<'a>, old: Option<Row>, new: Row) -> Option<R
 }
 
 /// The key comes first, and then those that merge rows.
-fn read(table: &Table) -> Rc<[UniqueIndex]> {
+fn read_indexes(table: &Table) -> Rc<[UniqueIndex]> {
     let key = shape::key_index(table.relation);
     let describe = |oid: Oid| {
         let index = OpenRelation::index(oid, pg_sys::RowExclusiveLock);

@@ -57,13 +57,13 @@ pub fn is_streaming() -> bool {
     IS_STREAMING.get()
 }
 
-/// Lets a commit wait for the next transactions. The caller must [`release`] it before the sender waits.
+/// Lets a commit wait for the next transactions. The caller must [`release_held`] it before the sender waits.
 pub fn hold_commits(holds: bool) {
     HOLDS_COMMITS.set(holds);
 }
 
 /// Sends what is held. The sender notices a full or broken socket when it flushes next.
-pub fn release() {
+pub fn release_held() {
     if HELD_BYTES.replace(0) > 0 {
         // SAFETY: as the sender itself does between two records.
         unsafe { ((*SOCKET).flush_if_writable)() };

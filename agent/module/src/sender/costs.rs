@@ -67,7 +67,12 @@ impl Costs {
     }
 
     /// Notes that the subscriber has applied the WAL up to `confirmed`. `log` continues where the last call has left it.
-    pub fn note(&mut self, elapsed: f64, confirmed: u64, mut log: impl Iterator<Item = Commit>) {
+    pub fn note_applied(
+        &mut self,
+        elapsed: f64,
+        confirmed: u64,
+        mut log: impl Iterator<Item = Commit>,
+    ) {
         let decay = (-elapsed / MEMORY).exp();
         self.usage.retain(|_, usage| {
             (usage.time, usage.work) = (usage.time * decay, usage.work * decay);
@@ -165,7 +170,7 @@ mod tests {
             now += time;
             while sampled + 0.1 < now {
                 sampled += 0.1;
-                costs.note(0.1, end - 1, &mut log);
+                costs.note_applied(0.1, end - 1, &mut log);
             }
             if now > 60.0 {
                 break;
@@ -199,7 +204,7 @@ mod tests {
     fn nothing_is_charged_within_a_gap() {
         let (mut costs, end) = (Costs::default(), 1000);
         costs.note_gap(end);
-        costs.note(
+        costs.note_applied(
             1.0,
             10,
             [Commit {

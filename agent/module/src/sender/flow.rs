@@ -26,7 +26,7 @@ thread_local! {
 #[pg_guard]
 pub extern "C-unwind" fn tick() {
     let now = now_us();
-    super::shutdown::check(now);
+    super::shutdown::check_receiver(now);
     // The variable is gone while the process exits.
     let _ = SUBSCRIBER.try_with(|subscriber| {
         let subscriber = &mut *subscriber.borrow_mut();
@@ -39,7 +39,7 @@ pub extern "C-unwind" fn tick() {
 
 impl Subscriber {
     fn sample(&mut self, now: u64) {
-        let shared = flow::shared();
+        let shared = flow::shared_state();
         // SAFETY: only this process writes its `WalSnd`.
         let (pid, confirmed, position) = unsafe {
             let confirmed = pg_sys::MyWalSnd.as_ref().map_or(0, |sender| sender.apply);
@@ -58,11 +58,11 @@ impl Subscriber {
         self.charge((now - self.sampled_at_us) as f64 / 1e6, confirmed);
         let weights = self.costs.weights(WEIGHTS_MAX);
         let rate = weights.as_ref().map(|it| it.rate);
-        let limit = self.follower.note(sample, confirmed, rate, max_lag);
+        let limit = self.follower.note_applied(sample, confirmed, rate, max_lag);
         if let Some(limit) = limit {
             own.rate.store(limit.rate as u64, Relaxed);
             own.lag_ms.store((limit.lag * 1e3) as u64, Relaxed);
-            publish(own, weights);
+            publish_limit(own, weights);
         }
         let until_us = limit.map_or(0, |limit| (limit.until * 1e6) as u64);
         own.until_us.store(until_us, Relaxed);
@@ -70,9 +70,9 @@ impl Subscriber {
     }
 
     fn charge(&mut self, elapsed: f64, confirmed: u64) {
-        let shared = flow::shared();
+        let shared = flow::shared_state();
         let read = |number: u64| {
-            let logged = shared.logged(number);
+            let logged = shared.logged_commit(number);
             Commit {
                 end: logged.end.load(Relaxed),
                 kind: logged.kind.load(Relaxed),
@@ -86,7 +86,7 @@ impl Subscriber {
         }
         let mut unread = self.unread..count;
         self.costs
-            .note(elapsed, confirmed, unread.by_ref().map(read));
+            .note_applied(elapsed, confirmed, unread.by_ref().map(read));
         self.unread = unread.start;
         if !self.follower.is_behind() {
             self.costs.forget();
@@ -94,7 +94,7 @@ impl Subscriber {
     }
 }
 
-fn publish(own: &Sender, weights: Option<Weights>) {
+fn publish_limit(own: &Sender, weights: Option<Weights>) {
     let (kinds, others) = weights.map_or((Vec::new(), 1.0), |it| (it.kinds, it.others));
     let kinds = kinds.into_iter().chain(std::iter::repeat((0, others)));
     for (place, (kind, weight)) in own.weights.iter().zip(kinds) {

@@ -17,17 +17,17 @@ unsafe extern "C-unwind" {
 
 /// The function that pglogical imports, with its replacement.
 pub fn redirection() -> (*const (), *const ()) {
-    (RelationGetIndexAttrBitmap as _, columns as _)
+    (RelationGetIndexAttrBitmap as _, columns_hook as _)
 }
 
 /// The start of the server has checked that this works.
 pub fn install() {
     let (function, replacement) = redirection();
     // SAFETY: both have the same signature.
-    let _ = unsafe { patch::redirect(function, replacement) };
+    let _ = unsafe { patch::redirect_import(function, replacement) };
 }
 
-unsafe extern "C-unwind" fn columns(
+unsafe extern "C-unwind" fn columns_hook(
     table: pg_sys::Relation,
     kind: IndexAttrBitmapKind::Type,
 ) -> *mut Bitmapset {

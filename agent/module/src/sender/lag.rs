@@ -56,7 +56,7 @@ pub struct Follower {
 impl Follower {
     /// Notes that the subscriber has applied the WAL up to `confirmed`. `expected_rate` is the one for its backlog, if the kinds of
     /// that are known. Otherwise its recent rate stands for it.
-    pub fn note(
+    pub fn note_applied(
         &mut self,
         now: Sample,
         confirmed: u64,
@@ -174,7 +174,7 @@ mod tests {
                 };
                 self.limit = self
                     .follower
-                    .note(sample, self.applied as u64, None, MAX_LAG);
+                    .note_applied(sample, self.applied as u64, None, MAX_LAG);
                 worst = worst.max((self.written - self.applied) / capacity);
             }
             ((self.written - before) / demand / f64::from(seconds), worst)

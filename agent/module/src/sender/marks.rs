@@ -55,12 +55,12 @@ unsafe extern "C-unwind" fn putmessage_noblock(
     // SAFETY: the caller passes `length` bytes. This frame owns nothing, so an error may jump over it.
     unsafe {
         if kind as u8 == b'd' && length > 0 {
-            if !IS_IN_TRANSACTION.get() && !precede(message, length) {
+            if !IS_IN_TRANSACTION.get() && !precede_message(message, length) {
                 return;
             }
             let message = std::slice::from_raw_parts(message.cast(), length);
             running::note_message(message);
-            match action(message) {
+            match action_of(message) {
                 Some(b'C' | Running::PAUSE) => IS_IN_TRANSACTION.set(false),
                 Some(Running::RESUME) => IS_IN_TRANSACTION.set(true),
                 Some(_) => shutdown::note_progress(),
@@ -71,18 +71,18 @@ unsafe extern "C-unwind" fn putmessage_noblock(
     }
 }
 
-fn action(message: &[u8]) -> Option<u8> {
+fn action_of(message: &[u8]) -> Option<u8> {
     wire::payload(message).first().copied()
 }
 
 /// Sends what must come before a message. Returns whether that one is sent now.
 #[pg_guard]
-unsafe extern "C-unwind" fn precede(message: *const c_char, length: usize) -> bool {
+unsafe extern "C-unwind" fn precede_message(message: *const c_char, length: usize) -> bool {
     // SAFETY: the caller passes `length` bytes.
     let message = unsafe { std::slice::from_raw_parts(message.cast(), length) };
     let (demand, (added, passes)) =
         STREAM.with_borrow_mut(|stream| (stream.new_demand(), stream.precede(message)));
-    for message in start().iter().chain(&demand).chain(&added) {
+    for message in take_start_message().iter().chain(&demand).chain(&added) {
         let (start, length) = (message.as_ptr().cast(), message.len());
         // SAFETY: PostgreSQL copies the message. The closure owns nothing that an error would have to drop.
         unsafe {
@@ -95,12 +95,12 @@ unsafe extern "C-unwind" fn precede(message: *const c_char, length: usize) -> bo
 }
 
 /// The message that precedes all others, once.
-fn start() -> Option<Vec<u8>> {
+fn take_start_message() -> Option<Vec<u8>> {
     // SAFETY: only the process that has acquired a slot changes its position.
     let confirmed = unsafe { pg_sys::MyReplicationSlot.as_ref() }?
         .data
         .confirmed_flush;
-    (!HAS_STARTED.replace(true)).then(|| wire::start(confirmed))
+    (!HAS_STARTED.replace(true)).then(|| wire::start_message(confirmed))
 }
 
 impl Stream {
@@ -112,7 +112,7 @@ impl Stream {
             unsafe { pg_sys::MyWalSnd.as_ref() }.is_some_and(|it| it.sync_standby_priority > 0);
         let awaits_apply = self.demand == Some(Demand::SometimesApplied)
             || self.commit.is_some_and(|it| it.awaits_apply);
-        let demand = match confirm::get() {
+        let demand = match confirm::current_mode() {
             Confirm::Off if !is_named => Demand::Nothing,
             Confirm::Stored if awaits_apply => Demand::SometimesApplied,
             Confirm::Stored => Demand::Stored,
@@ -122,9 +122,9 @@ impl Stream {
     }
 
     fn precede(&mut self, message: &[u8]) -> (Vec<Vec<u8>>, bool) {
-        match action(message) {
+        match action_of(message) {
             Some(b'B') => {
-                self.begin = Some(wire::data(&[&message[PAYLOAD..]]));
+                self.begin = Some(wire::data_message(&[&message[PAYLOAD..]]));
                 (Vec::new(), false)
             }
             // The name of an origin means nothing on another node.
@@ -146,10 +146,10 @@ impl Stream {
     }
 
     fn announce(&mut self, message: &[u8]) -> Option<Vec<Vec<u8>>> {
-        let (position, at) = wire::keepalive(message)?;
+        let (position, at) = wire::parse_keepalive(message)?;
         let mark = self.ledger.announcement(position)?;
         let [begin, commit] =
-            wire::brackets(position..position, at, 0).map(|it| wire::data(&[&it]));
+            wire::begin_and_commit(position..position, at, 0).map(|it| wire::data_message(&[&it]));
         let mut messages = self.marked(begin, &mark, None);
         messages.push(commit);
         Some(messages)

@@ -27,7 +27,7 @@ unsafe extern "C-unwind" fn send_message(
             let content = std::slice::from_raw_parts(content.cast(), length);
             // PostgreSQL gives it the end of its record, where a subtransaction may begin.
             (*context).write_location -= 1;
-            super::emit(
+            super::emit_message(
                 context,
                 &[wire::LOGICAL_MESSAGE, prefix.to_bytes_with_nul(), content].concat(),
             );

@@ -28,10 +28,10 @@ pub fn install() {
     batch::install();
     key_columns::install();
     read_ahead::install();
-    let request = pg::setting(c"pgaa.stream");
+    let request = pg::read_setting(c"pgaa.stream");
     // A subscriber with an older module asks for nothing, and can't read marks.
     if let Some(request) = str::from_utf8(&request).ok().and_then(mark::parse_request) {
-        let mut others = origins::read();
+        let mut others = origins::read_origins();
         for own in others.extract_if(.., |origin| origin.number == 0) {
             sequences::set_own_node(own.node);
         }
@@ -49,14 +49,14 @@ pub fn install() {
 /// # Safety
 ///
 /// Call it from a callback of the output plug-in.
-unsafe fn emit(context: *mut pg_sys::LogicalDecodingContext, message: &[u8]) {
+unsafe fn emit_message(context: *mut pg_sys::LogicalDecodingContext, message: &[u8]) {
     // SAFETY: the caller's promise.
     unsafe { emit_at(context, message, running::is_in_part()) }
 }
 
 /// # Safety
 ///
-/// As for [`emit`].
+/// As for [`emit_message`].
 unsafe fn emit_at(
     context: *mut pg_sys::LogicalDecodingContext,
     message: &[u8],

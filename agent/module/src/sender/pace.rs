@@ -54,7 +54,7 @@ unsafe extern "C-unwind" fn read_page(
 ) -> c_int {
     // SAFETY: passes the call on. This frame owns nothing, so an error may jump over it.
     unsafe {
-        batch::release();
+        batch::release_held();
         if page + length as u64 > GetFlushRecPtr(null_mut()) {
             let now = GetCurrentTimestamp();
             let (commits, began) = ROUND.replace((0, now));

@@ -35,12 +35,12 @@ thread_local! {
 
 pub fn install() {
     // SAFETY: the manager exists, and `decode` passes each record on. The variable is this process's.
-    unsafe { HEAP_DECODE = pg::replace_decoder(pg_sys::RmgrIds::RM_HEAP_ID, decode) };
+    unsafe { HEAP_DECODE = pg::replace_decoder(pg_sys::RmgrIds::RM_HEAP_ID, decode_hook) };
 }
 
 /// Slot creation and the SQL functions must stop at a certain record. A stream has no such end, and takes its position from
 /// the reader when this returns.
-unsafe extern "C-unwind" fn decode(
+unsafe extern "C-unwind" fn decode_hook(
     context: *mut LogicalDecodingContext,
     record: *mut XLogRecordBuffer,
 ) {

@@ -37,19 +37,19 @@ thread_local! {
 pub fn install(origins: Vec<Origin>) {
     UNSEEDED.set(origins);
     // SAFETY: these managers exist, and `decode` passes each record on. The variable is this process's.
-    unsafe { NEXT = WRAPPED.map(|manager| pg::replace_decoder(manager, decode)) };
+    unsafe { NEXT = WRAPPED.map(|manager| pg::replace_decoder(manager, decode_hook)) };
 }
 
-unsafe extern "C-unwind" fn decode(
+unsafe extern "C-unwind" fn decode_hook(
     context: *mut LogicalDecodingContext,
     buffer: *mut XLogRecordBuffer,
 ) {
     // SAFETY: passes the call on. This frame owns nothing, so an error may jump over it.
     unsafe {
         let manager = Record::of(context).manager();
-        let has_committed = before(context);
-        let place = WRAPPED.iter().position(|wrapped| *wrapped == manager);
-        if let Some(next) = place.and_then(|place| NEXT[place]) {
+        let has_committed = before_decode(context);
+        let index = WRAPPED.iter().position(|wrapped| *wrapped == manager);
+        if let Some(next) = index.and_then(|index| NEXT[index]) {
             next(context, buffer);
         }
         if has_committed {
@@ -64,7 +64,7 @@ unsafe extern "C-unwind" fn decode(
 ///
 /// The context must be the one that is decoding.
 #[pg_guard]
-unsafe extern "C-unwind" fn before(context: *mut LogicalDecodingContext) -> bool {
+unsafe extern "C-unwind" fn before_decode(context: *mut LogicalDecodingContext) -> bool {
     // A transaction that is sent begins after a record of running transactions, or after a shutdown.
     // SAFETY: the caller's promise.
     let current = unsafe {
@@ -72,7 +72,7 @@ unsafe extern "C-unwind" fn before(context: *mut LogicalDecodingContext) -> bool
         Record::of(context)
     };
     if let Some(commit) = current.commit() {
-        seed(commit.xid, &[]);
+        seed_last_commits(commit.xid, &[]);
         // SAFETY: the record isn't used any more.
         pace::note_commit(unsafe { &mut *(*context).reader });
         STREAM.with_borrow_mut(|stream| (stream.commit, stream.is_sent) = (Some(commit), false));
@@ -99,7 +99,7 @@ unsafe extern "C-unwind" fn before(context: *mut LogicalDecodingContext) -> bool
         RmgrIds::RM_STANDBY_ID if kind == RUNNING_XACTS => unsafe {
             let running = &*record.main_data.cast::<pg_sys::xl_running_xacts>();
             let count = (running.xcnt + running.subxcnt) as usize;
-            seed(running.nextXid.into(), running.xids.as_slice(count));
+            seed_last_commits(running.nextXid.into(), running.xids.as_slice(count));
         },
         _ => {}
     }
@@ -139,7 +139,7 @@ fn note_message(record: Record) {
 
 /// Finds the last commit of each origin among the transactions that had ended where this sender's WAL begins. Heartbeats
 /// keep that search short, unless a node has been silent.
-fn seed(next_xid: u32, running: &[pg_sys::TransactionId]) {
+fn seed_last_commits(next_xid: u32, running: &[pg_sys::TransactionId]) {
     let (mut open, mut xid) = (UNSEEDED.take(), next_xid);
     while !open.is_empty() {
         xid = xid.wrapping_sub(1);
@@ -175,14 +175,17 @@ unsafe fn start_filtering(context: *mut LogicalDecodingContext) {
         truncate::install(&mut (*context).callbacks);
         sequences::install(&mut (*context).callbacks);
         running::install(&mut *context);
-        NEXT_FILTER = (*context).callbacks.filter_by_origin_cb.replace(filter);
+        NEXT_FILTER = (*context)
+            .callbacks
+            .filter_by_origin_cb
+            .replace(origin_filter_hook);
         NEXT_FILTER.is_none_or(|next| !next(context, 1))
     };
     STREAM.with_borrow_mut(|stream| stream.ledger.forwards_all = forwards_all);
 }
 
 /// Returns whether the current record is left out.
-unsafe extern "C-unwind" fn filter(
+unsafe extern "C-unwind" fn origin_filter_hook(
     context: *mut LogicalDecodingContext,
     origin: pg_sys::RepOriginId,
 ) -> bool {

@@ -3,7 +3,7 @@
 //! pglogical's plug-in has no callbacks for that, but its ordinary ones work within a part.
 
 use super::marks::STREAM;
-use super::{emit, emit_at, sequences};
+use super::{emit_at, emit_message, sequences};
 use crate::mesh::record::CommitRecord;
 use crate::mesh::wire::{self, Running};
 use crate::pg;
@@ -24,14 +24,14 @@ thread_local! {
 
 /// Call it once, after the other callbacks are installed. A worker without a receiver has nowhere to keep the parts.
 pub fn install(context: &mut LogicalDecodingContext) {
-    if pg::setting(c"pgaa.spool").is_empty() {
+    if pg::read_setting(c"pgaa.spool").is_empty() {
         return;
     }
     let callbacks = &mut context.callbacks;
-    callbacks.stream_start_cb = Some(resume);
-    callbacks.stream_stop_cb = Some(pause);
-    callbacks.stream_abort_cb = Some(abort);
-    callbacks.stream_commit_cb = Some(commit);
+    callbacks.stream_start_cb = Some(on_stream_start);
+    callbacks.stream_stop_cb = Some(on_stream_stop);
+    callbacks.stream_abort_cb = Some(on_stream_abort);
+    callbacks.stream_commit_cb = Some(on_stream_commit);
     callbacks.stream_change_cb = callbacks.change_cb;
     callbacks.stream_message_cb = callbacks.message_cb;
     callbacks.stream_truncate_cb = callbacks.truncate_cb;
@@ -63,7 +63,7 @@ pub fn note_message(message: &[u8]) {
         && !wire::payload(message).is_empty()
         && !matches!(wire::Subject::of(message), wire::Subject::Description(_))
     {
-        PART.set(Some(Some(wire::position(message))));
+        PART.set(Some(Some(wire::position_of(message))));
     }
 }
 
@@ -97,7 +97,7 @@ pub unsafe fn precede_commit(context: *mut LogicalDecodingContext, commit: &Comm
 }
 
 #[pg_guard]
-unsafe extern "C-unwind" fn resume(
+unsafe extern "C-unwind" fn on_stream_start(
     context: *mut LogicalDecodingContext,
     transaction: *mut ReorderBufferTXN,
 ) {
@@ -105,8 +105,8 @@ unsafe extern "C-unwind" fn resume(
     // subtransactions.
     unsafe {
         // Other transactions may have filled the caches without this one's changes of the catalog.
-        for place in 0..(*transaction).ninvalidations as usize {
-            pg_sys::LocalExecuteInvalidationMessage((*transaction).invalidations.add(place));
+        for index in 0..(*transaction).ninvalidations as usize {
+            pg_sys::LocalExecuteInvalidationMessage((*transaction).invalidations.add(index));
         }
         // PostgreSQL reports only the rollbacks of those with this flag, and doesn't set it for one that it had spilled.
         let head = &raw mut (*transaction).subtxns.head;
@@ -118,7 +118,7 @@ unsafe extern "C-unwind" fn resume(
             .txn_flags |= pg_sys::RBTXN_IS_STREAMED;
             link = (*link).next;
         }
-        emit(
+        emit_message(
             context,
             &Running::Resume((*transaction).xid.into()).payload(),
         );
@@ -128,7 +128,7 @@ unsafe extern "C-unwind" fn resume(
 
 /// Also runs outside of a transaction, if the part has turned out to be rolled back.
 #[pg_guard]
-unsafe extern "C-unwind" fn pause(
+unsafe extern "C-unwind" fn on_stream_stop(
     context: *mut LogicalDecodingContext,
     transaction: *mut ReorderBufferTXN,
 ) {
@@ -146,12 +146,12 @@ unsafe extern "C-unwind" fn pause(
         SENT.with_borrow_mut(|sent| {
             sent.insert(xid, sent.get(&xid).copied().flatten().or(first_change))
         });
-        emit(context, &Running::Pause.payload());
+        emit_message(context, &Running::Pause.payload());
     }
 }
 
 #[pg_guard]
-unsafe extern "C-unwind" fn abort(
+unsafe extern "C-unwind" fn on_stream_abort(
     context: *mut LogicalDecodingContext,
     transaction: *mut ReorderBufferTXN,
     end: XLogRecPtr,
@@ -169,12 +169,12 @@ unsafe extern "C-unwind" fn abort(
     });
     if let Some(step) = step {
         // SAFETY: this is a callback of the output plug-in.
-        unsafe { emit(context, &step.payload()) }
+        unsafe { emit_message(context, &step.payload()) }
     }
 }
 
 #[pg_guard]
-unsafe extern "C-unwind" fn commit(
+unsafe extern "C-unwind" fn on_stream_commit(
     context: *mut LogicalDecodingContext,
     transaction: *mut ReorderBufferTXN,
     start: XLogRecPtr,
@@ -185,14 +185,14 @@ unsafe extern "C-unwind" fn commit(
         let sent = SENT.with_borrow_mut(|sent| sent.remove(&xid));
         let has_changes = sent.flatten().is_some() && !IS_UNWANTED.get();
         if sent.is_some() && !has_changes {
-            emit(context, &Running::Abort(xid).payload());
+            emit_message(context, &Running::Abort(xid).payload());
         }
         if !IS_UNWANTED.get() {
             let [begin, commit] =
-                wire::brackets(start..end, (*transaction).xact_time.commit_time, xid);
-            emit(context, &begin);
+                wire::begin_and_commit(start..end, (*transaction).xact_time.commit_time, xid);
+            emit_message(context, &begin);
             if has_changes {
-                emit(context, &Running::Changes(xid).payload());
+                emit_message(context, &Running::Changes(xid).payload());
             }
             emit_at(context, &commit, true);
         }

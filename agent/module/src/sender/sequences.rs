@@ -5,7 +5,7 @@
 use crate::mesh::json::{self, Json};
 use crate::mesh::mark::Node;
 use crate::mesh::{wire, worker};
-use crate::pg::{self, CacheEntry, Row, bytes};
+use crate::pg::{self, CacheEntry, Row, copy_bytes};
 use pgrx::pg_guard;
 use pgrx::pg_sys::{self, LogicalDecodingContext, Oid, ReorderBufferTXN, XLogRecPtr};
 use std::cell::{Cell, RefCell};
@@ -47,7 +47,7 @@ pub fn install(callbacks: &mut pg_sys::OutputPluginCallbacks) {
 }
 
 /// Reads `xl_seq_rec` and the row behind it: the database, the file, the value, and whether that was given.
-fn parse(data: &[u8]) -> Option<(u32, File, i64, bool)> {
+fn parse_record(data: &[u8]) -> Option<(u32, File, i64, bool)> {
     const HEADER_LENGTH_AT: usize = 22;
     const IS_CALLED_AT: usize = 16;
     let (locator, row) = data.split_first_chunk::<12>()?;
@@ -66,8 +66,8 @@ fn parse(data: &[u8]) -> Option<(u32, File, i64, bool)> {
 
 /// Takes the data of a WAL record of a sequence.
 pub fn note_record(data: &[u8], xid: u32) {
-    let here = pg::database().to_u32();
-    if let Some((_, file, last, is_called)) = parse(data).filter(|it| it.0 == here) {
+    let here = pg::database_oid().to_u32();
+    if let Some((_, file, last, is_called)) = parse_record(data).filter(|it| it.0 == here) {
         UNSENT.with_borrow_mut(|unsent| {
             let earlier = unsent.get(&file).and_then(|logged| logged.first);
             let first = earlier.into_iter().chain(is_called.then_some(last)).min();
@@ -122,19 +122,19 @@ pub unsafe extern "C-unwind" fn send_unsent(context: *mut LogicalDecodingContext
                 RelidByRelfilenumber(tablespace.into(), file.into())
             })
         };
-        positions.extend(position(sequence, logged));
+        positions.extend(position_json(sequence, logged));
         // The transaction that has created the file may still commit.
         sequence == pg_sys::InvalidOid && logged.xid.wrapping_sub(running_from).cast_signed() >= 0
     });
     UNSENT.set(unsent);
     if !positions.is_empty() {
         // SAFETY: the caller's promise.
-        unsafe { send(context, &json::array(positions)) };
+        unsafe { send_positions(context, &json::array(positions)) };
     }
 }
 
 /// As `pgaa.note_positions()` takes it. `None` unless it is a user's sequence. Needs a transaction.
-fn position(sequence: Oid, logged: &Logged) -> Option<Json> {
+fn position_json(sequence: Oid, logged: &Logged) -> Option<Json> {
     let cache = pg_sys::SysCacheIdentifier::SEQRELID;
     // SAFETY: the key of this cache is an OID, and its rows begin like this.
     let limits = unsafe { *CacheEntry::find(cache, sequence)?.form::<SequenceRow>() };
@@ -144,7 +144,7 @@ fn position(sequence: Oid, logged: &Logged) -> Option<Json> {
         (schema != worker::own_schema()).then_some(())?;
         let schema = pg_sys::get_namespace_name(schema);
         let name = pg_sys::get_rel_name(sequence);
-        bytes(pg_sys::quote_qualified_identifier(schema, name))
+        copy_bytes(pg_sys::quote_qualified_identifier(schema, name))
     };
     let step = if logged.is_called {
         0
@@ -178,20 +178,20 @@ struct SequenceRow {
 /// # Safety
 ///
 /// Call it from a callback of the output plug-in, with a row of `pgaa.stream_sequence`.
-pub unsafe fn forward(context: *mut LogicalDecodingContext, row: Row) {
+pub unsafe fn forward_positions(context: *mut LogicalDecodingContext, row: Row) {
     if let Some(text) = row.datum(1) {
         // SAFETY: the column is a text.
-        unsafe { send(context, pg::c_string(text).to_bytes()) }
+        unsafe { send_positions(context, pg::c_string(text).to_bytes()) }
     }
 }
 
 /// # Safety
 ///
 /// Call it from a callback of the output plug-in.
-unsafe fn send(context: *mut LogicalDecodingContext, positions: &[u8]) {
-    for message in wire::sequences(positions) {
+unsafe fn send_positions(context: *mut LogicalDecodingContext, positions: &[u8]) {
+    for message in wire::sequence_messages(positions) {
         // SAFETY: the caller is a callback of the output plug-in.
-        unsafe { super::emit(context, &message) }
+        unsafe { super::emit_message(context, &message) }
     }
 }
 
@@ -204,7 +204,7 @@ mod tests {
         let locator = [7_u32, 8, 9].map(u32::to_ne_bytes).concat();
         let columns = [33_i64, 0].map(i64::to_ne_bytes).concat();
         let record = [&locator[..], &[0; 22], &[24, 0], &columns, &[1]].concat();
-        assert_eq!(parse(&record), Some((8, (7, 9), 33, true)));
-        assert_eq!(parse(&record[..record.len() - 1]), None);
+        assert_eq!(parse_record(&record), Some((8, (7, 9), 33, true)));
+        assert_eq!(parse_record(&record[..record.len() - 1]), None);
     }
 }

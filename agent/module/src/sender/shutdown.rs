@@ -34,7 +34,7 @@ pub fn watch_consumer() {
 
 /// The sender calls it in each of its loops.
 unsafe extern "C-unwind" fn flush_if_writable() -> c_int {
-    check(now_us());
+    check_receiver(now_us());
     // SAFETY: passes the call on.
     unsafe { ((*SOCKET).flush_if_writable)() }
 }
@@ -46,7 +46,7 @@ pub fn note_progress() {
 
 /// Call it whenever the sender is awake. A receiver replies every few seconds.
 #[pgrx::pg_guard]
-pub extern "C-unwind" fn check(now_us: u64) {
+pub extern "C-unwind" fn check_receiver(now_us: u64) {
     if now_us < CHECKED.get().1 + STILL_MAX_US {
         return;
     }

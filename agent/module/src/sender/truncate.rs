@@ -23,7 +23,7 @@ static mut NEXT_CHANGE: pg_sys::LogicalDecodeChangeCB = None;
 
 /// Call it once.
 pub fn install(callbacks: &mut pg_sys::OutputPluginCallbacks) {
-    callbacks.truncate_cb = Some(send);
+    callbacks.truncate_cb = Some(send_truncate);
     // SAFETY: a variable of this process.
     unsafe { NEXT_CHANGE = callbacks.change_cb.replace(on_change) };
 }
@@ -47,7 +47,7 @@ unsafe extern "C-unwind" fn on_change(
         if let Some(next) = NEXT_CHANGE
             && !(is_special && is_replaced(decoded))
         {
-            version::announce(context, table);
+            version::announce_version(context, table);
             send_or_report(next, decoded);
         }
     }
@@ -62,7 +62,7 @@ unsafe extern "C-unwind" fn send_or_report(send: WriteChange, decoded: DecodedCh
     unsafe {
         if let Err(reason) = unreadable::try_write(send, decoded) {
             let name = Relation::from_ptr(decoded.table).quoted_name();
-            super::emit(decoded.context, &wire::unreadable(&name, &reason));
+            super::emit_message(decoded.context, &wire::unreadable_message(&name, &reason));
         }
     }
 }
@@ -92,7 +92,7 @@ unsafe extern "C-unwind" fn is_replaced(decoded: DecodedChange) -> bool {
         }
         b"pgaa.stream_sequence" => {
             // SAFETY: the row is one of that table.
-            unsafe { sequences::forward(decoded.context, row) };
+            unsafe { sequences::forward_positions(decoded.context, row) };
             true
         }
         _ => false,
@@ -100,7 +100,7 @@ unsafe extern "C-unwind" fn is_replaced(decoded: DecodedChange) -> bool {
 }
 
 #[pg_guard]
-unsafe extern "C-unwind" fn send(
+unsafe extern "C-unwind" fn send_truncate(
     context: *mut LogicalDecodingContext,
     _transaction: *mut ReorderBufferTXN,
     count: c_int,
@@ -116,9 +116,9 @@ unsafe extern "C-unwind" fn send(
     }
     // SAFETY: this is a callback of the output plug-in.
     unsafe {
-        version::announce(context, tables[0]);
-        for message in wire::truncate(&names) {
-            super::emit(context, &message);
+        version::announce_version(context, tables[0]);
+        for message in wire::truncate_messages(&names) {
+            super::emit_message(context, &message);
         }
     }
 }

@@ -19,7 +19,10 @@ thread_local! {
 ///
 /// The caller must be a callback of the output plug-in.
 #[pg_guard]
-pub unsafe extern "C-unwind" fn announce(context: *mut LogicalDecodingContext, table: &Relation) {
+pub unsafe extern "C-unwind" fn announce_version(
+    context: *mut LogicalDecodingContext,
+    table: &Relation,
+) {
     // SAFETY: during a callback of the output plug-in the catalog's snapshot is the historic one.
     let (snapshot, identity) = unsafe {
         let snapshot = pg_sys::GetCatalogSnapshot(pg_sys::RelationRelationId);
@@ -38,10 +41,11 @@ pub unsafe extern "C-unwind" fn announce(context: *mut LogicalDecodingContext, t
         return;
     }
     // SAFETY: the snapshot is historic, and the result is Rust's own value.
-    let version = unsafe { Scratch::new(c"pgaa version").run(|| schema_version::read(snapshot)) };
+    let version =
+        unsafe { Scratch::new(c"pgaa version").run(|| schema_version::read_version(snapshot)) };
     READ_WITH.set(identity);
     if SENT.replace(version.clone()) != version {
         // SAFETY: the caller's promise.
-        unsafe { super::emit(context, &wire::schema_version(&version)) };
+        unsafe { super::emit_message(context, &wire::schema_version(&version)) };
     }
 }

@@ -30,17 +30,17 @@ pub extern "C-unwind" fn note_statement(statement: Tree, is_top_level: bool) {
     // SAFETY: reads the state of this process.
     if is_top_level && !pg::has_written() && !unsafe { pg_sys::IsTransactionBlock() } {
         // Maintenance waits for no other node.
-        pg::set(
+        pg::set_parameter(
             c"synchronous_commit",
             c"local",
             pg_sys::GucAction::GUC_ACTION_LOCAL,
         );
     }
     if vacuum.rels.is_null() && may_analyze(pg_sys::InvalidOid) {
-        wal_message::log(wal_message::ANALYZE, "");
+        wal_message::log_transactional(wal_message::ANALYZE, "");
     }
     // SAFETY: the list has VacuumRelation nodes.
-    for cell in unsafe { pg::cells(vacuum.rels) } {
+    for cell in unsafe { pg::list_cells(vacuum.rels) } {
         // SAFETY: a catalog lookup by the name in such a node.
         let oid = unsafe {
             let name = (*cell.ptr_value.cast::<pg_sys::VacuumRelation>()).relation;
@@ -57,7 +57,7 @@ pub extern "C-unwind" fn note_statement(statement: Tree, is_top_level: bool) {
             && table.class().relpersistence.to_ne_bytes() == [pg_sys::RELPERSISTENCE_PERMANENT]
             && may_analyze(table.class().relowner)
         {
-            wal_message::log(wal_message::ANALYZE, table.quoted_name());
+            wal_message::log_transactional(wal_message::ANALYZE, table.quoted_name());
         }
     }
 }

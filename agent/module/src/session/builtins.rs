@@ -31,19 +31,19 @@ unsafe extern "C" {
 
 /// These OIDs are the same in all versions.
 const WRAPPERS: [(u32, Function); 16] = [
-    (715, large_objects::create),
-    (764, large_objects::import),
-    (767, large_objects::import),
-    (952, large_objects::open),
-    (955, large_objects::write),
-    (957, large_objects::creat),
-    (1004, large_objects::truncate),
+    (715, large_objects::lo_create),
+    (764, large_objects::lo_import),
+    (767, large_objects::lo_import),
+    (952, large_objects::lo_open),
+    (955, large_objects::lo_write),
+    (957, large_objects::lo_creat),
+    (1004, large_objects::lo_truncate),
     (1576, setval::setval),
     (1765, setval::setval),
-    (3036, notify::notify),
-    (3172, large_objects::truncate64),
+    (3036, notify::pg_notify_wrapper),
+    (3172, large_objects::lo_truncate64),
     (3457, large_objects::from_bytea),
-    (3460, large_objects::put),
+    (3460, large_objects::lo_put),
     (3577, logical_messages::emit_message),
     (3578, logical_messages::emit_message),
     (6119, publications::list_tables),
@@ -55,15 +55,15 @@ thread_local! {
 }
 
 pub fn install() {
-    replace(&WRAPPERS);
+    replace_builtins(&WRAPPERS);
 }
 
 /// Replaces the functions with these OIDs, in this process and its children.
-pub fn replace(wrappers: &[(u32, Function)]) {
+pub fn replace_builtins(wrappers: &[(u32, Function)]) {
     // SAFETY: a process has one thread. The table has so many entries, and all functions one signature.
     unsafe {
         let entries =
-            (0..fmgr_nbuiltins as usize).map(|place| (&raw const fmgr_builtins).add(place));
+            (0..fmgr_nbuiltins as usize).map(|index| (&raw const fmgr_builtins).add(index));
         for (oid, _) in wrappers {
             if entries
                 .clone()
@@ -78,7 +78,8 @@ pub fn replace(wrappers: &[(u32, Function)]) {
         }
         for entry in entries {
             if let Some((_, wrapper)) = wrappers.iter().find(|(oid, _)| *oid == (*entry).oid)
-                && let Err(error) = patch::overwrite(&raw const (*entry).function, *wrapper as _)
+                && let Err(error) =
+                    patch::overwrite_entry(&raw const (*entry).function, *wrapper as _)
             {
                 pgrx::error!(
                     "pgaa's server module doesn't support this build of PostgreSQL: {error}"
@@ -105,6 +106,6 @@ pub fn without_jit_if_wrapped(may_compile: bool, start: impl FnOnce()) {
 #[pg_guard]
 pub extern "C-unwind" fn note_use(function: Oid) {
     if IS_COMPILING.get() && WRAPPERS.iter().any(|(oid, _)| *oid == function.to_u32()) {
-        pg::set(c"jit", c"off", pg_sys::GucAction::GUC_ACTION_SAVE);
+        pg::set_parameter(c"jit", c"off", pg_sys::GucAction::GUC_ACTION_SAVE);
     }
 }

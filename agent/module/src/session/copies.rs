@@ -9,7 +9,7 @@ use super::home;
 use crate::mesh::confirm::{self, Confirm};
 use crate::mesh::scope;
 use crate::pg::tree::{Node, Tree};
-use crate::pg::{self, bytes};
+use crate::pg::{self, copy_bytes};
 use pgrx::pg_sys::{self, NodeTag, SyncCommitLevel, XactEvent};
 use pgrx::{GucContext, GucFlags, GucRegistry, GucSetting};
 use std::cell::Cell;
@@ -78,7 +78,7 @@ fn choose_position() {
     unsafe {
         if pg_sys::synchronous_commit == ON {
             assign_synchronous_commit(
-                if confirm::get() == Confirm::Off {
+                if confirm::current_mode() == Confirm::Off {
                     ON
                 } else {
                     WRITE
@@ -93,7 +93,7 @@ fn will_wait() -> bool {
     // SAFETY: reads settings of this process. The names are null or terminated.
     unsafe {
         pg_sys::synchronous_commit > LOCAL
-            && !bytes(pg_sys::SyncRepStandbyNames).is_empty()
+            && !copy_bytes(pg_sys::SyncRepStandbyNames).is_empty()
             && pg::has_written()
     }
 }
@@ -111,7 +111,8 @@ fn postpone_wait() {
 /// Call it for each message. Only a warning shows that the wait was cancelled.
 pub fn note_message(message: &pg_sys::ErrorData) {
     // SAFETY: the name is null or terminated.
-    if LOG_LEVEL.get().is_some() && unsafe { bytes(message.funcname) } == b"SyncRepWaitForLSN" {
+    if LOG_LEVEL.get().is_some() && unsafe { copy_bytes(message.funcname) } == b"SyncRepWaitForLSN"
+    {
         withhold_acknowledgement();
     }
 }
@@ -178,5 +179,5 @@ fn on_locks_released(_is_commit: bool) {
         // SAFETY: a variable of this process.
         unsafe { pg_sys::log_min_messages = level };
     }
-    home::acknowledge();
+    home::acknowledge_commit();
 }

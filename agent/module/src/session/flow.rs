@@ -37,7 +37,7 @@ pub fn install() {
     pg::on_transaction(on_transaction);
     pg::on_locks_released(|_| {
         if let Some((kind, records)) = OWED.take() {
-            delay(kind, records);
+            delay_commit(kind, records);
         }
     });
 }
@@ -71,7 +71,7 @@ fn on_transaction(event: XactEvent::Type) {
         && is_writer
         && (has_prepared || pg::has_written())
         && !scope::is_mesh_process()
-        && flow::shared().database.load(Relaxed) == pg::database().to_u32()
+        && flow::shared_state().database.load(Relaxed) == pg::database_oid().to_u32()
     {
         log_commit(kind, records);
         OWED.set(Some((kind, records)));
@@ -79,8 +79,8 @@ fn on_transaction(event: XactEvent::Type) {
 }
 
 fn log_commit(kind: u64, records: u64) {
-    let shared = flow::shared();
-    let logged = shared.logged(shared.commits.fetch_add(1, Relaxed));
+    let shared = flow::shared_state();
+    let logged = shared.logged_commit(shared.commits.fetch_add(1, Relaxed));
     // SAFETY: copies a variable of this process. After `COMMIT PREPARED` it is this commit's too.
     logged
         .end
@@ -91,9 +91,11 @@ fn log_commit(kind: u64, records: u64) {
 }
 
 /// The transaction is visible and has released its locks. It can't fail any more, so an interrupt only ends the delay.
-fn delay(kind: u64, records: u64) {
-    let (shared, began) = (flow::shared(), now_us());
-    let costs = shared.limiting(began).map(|it| it.cost_ns(kind, records));
+fn delay_commit(kind: u64, records: u64) {
+    let (shared, began) = (flow::shared_state(), now_us());
+    let costs = shared
+        .limiting_senders(began)
+        .map(|it| it.cost_ns(kind, records));
     let Some(cost_ns @ 1..) = costs.max() else {
         return;
     };
@@ -116,7 +118,7 @@ fn delay(kind: u64, records: u64) {
     // SAFETY: reads variables of this process. The wait uses no latch.
     unsafe {
         while let left_ms @ 1.. = (began + wait_ns / 1000).saturating_sub(now) / 1000
-            && shared.slowest(now).is_some()
+            && shared.slowest_sender(now).is_some()
             && (&raw const pg_sys::QueryCancelPending).read_volatile() == 0
             && (&raw const pg_sys::ProcDiePending).read_volatile() == 0
         {
@@ -146,10 +148,10 @@ fn delay(kind: u64, records: u64) {
 #[pg_guard]
 pub unsafe extern "C-unwind" fn control_flow(call: Call) -> pg_sys::Datum {
     pg::require_superuser();
-    let (shared, max_lag_s) = (flow::shared(), call.value(0).value() as u32);
+    let (shared, max_lag_s) = (flow::shared_state(), call.value(0).value() as u32);
     // SAFETY: the argument is an int4[] without nulls.
     let pids = unsafe { pg_getarg::<Vec<i32>>(call.as_ptr(), 1) }.filter(|_| max_lag_s > 0);
-    shared.database.store(pg::database().to_u32(), Relaxed);
+    shared.database.store(pg::database_oid().to_u32(), Relaxed);
     shared.max_lag_s.store(max_lag_s, Relaxed);
     let pids = pids.into_iter().flatten().chain(std::iter::repeat(0));
     for (sender, pid) in shared.senders.iter().zip(pids) {
@@ -157,7 +159,7 @@ pub unsafe extern "C-unwind" fn control_flow(call: Call) -> pg_sys::Datum {
             sender.until_us.store(0, Relaxed);
         }
     }
-    let slowest = shared.slowest(now_us());
+    let slowest = shared.slowest_sender(now_us());
     let (pid, lag_ms) = slowest.map_or((0, 0), |it| {
         (it.pid.load(Relaxed) as u64, it.lag_ms.load(Relaxed))
     });

@@ -71,7 +71,7 @@ fn on_transaction(event: XactEvent::Type) {
     // Conflicts are decided by when this node has written a row, not by when its source has.
     // SAFETY: a variable of this process.
     unsafe { pg_sys::replorigin_session_origin_timestamp = pg::now() };
-    wal_message::log(IS_FOREIGN, "");
+    wal_message::log_transactional(IS_FOREIGN, "");
 }
 
 /// pglogical names an origin after its provider, which may be a server outside the mesh. The agent's own have a prefix.
@@ -98,10 +98,10 @@ fn look_up(origin: u16) -> Owner {
 /// Call it once in a process that decodes for the mesh, after all others that wrap the decoding.
 pub fn adopt_transactions() {
     // SAFETY: these managers exist, and `decode` passes each record on. The variable is this process's.
-    unsafe { NEXT = WRAPPED.map(|manager| pg::replace_decoder(manager, decode)) };
+    unsafe { NEXT = WRAPPED.map(|manager| pg::replace_decoder(manager, decode_hook)) };
 }
 
-unsafe extern "C-unwind" fn decode(
+unsafe extern "C-unwind" fn decode_hook(
     context: *mut LogicalDecodingContext,
     buffer: *mut XLogRecordBuffer,
 ) {
@@ -112,11 +112,11 @@ unsafe extern "C-unwind" fn decode(
             (*record).record_origin = 0;
         }
         if !pg_sys::am_walsender {
-            unreadable::guard(&mut (*context).callbacks);
+            unreadable::guard_callbacks(&mut (*context).callbacks);
         }
         let manager: RmgrIds::Type = (*record).header.xl_rmid.into();
-        let place = WRAPPED.iter().position(|wrapped| *wrapped == manager);
-        if let Some(next) = place.and_then(|place| NEXT[place]) {
+        let index = WRAPPED.iter().position(|wrapped| *wrapped == manager);
+        if let Some(next) = index.and_then(|index| NEXT[index]) {
             next(context, buffer);
         }
     }

@@ -4,22 +4,22 @@
 //! after the error code `cannot_connect_now`.
 
 use crate::mesh::worker;
-use crate::pg::{self, bytes};
+use crate::pg::{self, copy_bytes};
 use pgrx::{PgLogLevel, PgSqlErrorCode, ereport, pg_sys};
 use std::ffi::{OsStr, c_int};
 use std::os::unix::ffi::OsStrExt;
 
 /// As in `agent/src/postgres/instance/hba.rs`.
-const SHUT_SIGN: &[u8] = b"# gate: shut";
+const BLOCKED_MARKER: &[u8] = b"# gate: shut";
 
 /// Changes the code of a rejection before it is sent. Raises no error.
-pub fn amend(error: &mut pg_sys::ErrorData) {
+pub fn amend_rejection(error: &mut pg_sys::ErrorData) {
     let code = PgSqlErrorCode::ERRCODE_INVALID_AUTHORIZATION_SPECIFICATION as c_int;
     // SAFETY: both texts are null or terminated. `message_id` is the untranslated format.
     let is_rejected = error.sqlerrcode == code
         && unsafe {
-            bytes(error.message_id).starts_with(b"pg_hba.conf rejects connection")
-                && is_shut(&bytes(pg_sys::HbaFileName))
+            copy_bytes(error.message_id).starts_with(b"pg_hba.conf rejects connection")
+                && is_closed(&copy_bytes(pg_sys::HbaFileName))
         };
     if is_rejected {
         error.sqlerrcode = PgSqlErrorCode::ERRCODE_CANNOT_CONNECT_NOW as c_int;
@@ -46,9 +46,9 @@ pub fn refuse_session() {
     );
 }
 
-fn is_shut(path: &[u8]) -> bool {
+fn is_closed(path: &[u8]) -> bool {
     let rules = std::fs::read(OsStr::from_bytes(path)).unwrap_or_default();
     rules
         .split(|byte| *byte == b'\n')
-        .any(|line| line.trim_ascii_end() == SHUT_SIGN)
+        .any(|line| line.trim_ascii_end() == BLOCKED_MARKER)
 }

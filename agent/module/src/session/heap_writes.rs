@@ -28,7 +28,7 @@ macro_rules! wrap {
         unsafe {
             let entry = &raw const (*pg_sys::GetHeapamTableAmRoutine()).$entry;
             NEXT = *entry.cast::<Entry>();
-            patch::overwrite(entry.cast(), wrapper as _)
+            patch::overwrite_entry(entry.cast(), wrapper as _)
         }
     }};
 }
@@ -67,7 +67,7 @@ fn before_write(table: &pg::Relation) {
 /// would buffer all those rows before it found out that it must discard them.
 fn rewrite_options(table: &pg_sys::FormData_pg_class) -> c_int {
     let is_rewrite = table.relrewrite != pg_sys::InvalidOid
-        && flow::shared().database.load(Relaxed) == pg::database().to_u32();
+        && flow::shared_state().database.load(Relaxed) == pg::database_oid().to_u32();
     if is_rewrite {
         pg_sys::TABLE_INSERT_NO_LOGICAL.cast_signed()
     } else {

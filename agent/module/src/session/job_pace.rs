@@ -46,10 +46,10 @@ pub fn keep_pace() {
 
 #[pg_guard]
 extern "C-unwind" fn await_senders() {
-    if confirm::get() == Confirm::Off || scope::is_mesh_process() {
+    if confirm::current_mode() == Confirm::Off || scope::is_mesh_process() {
         return;
     }
-    let (first, deadline) = (sent(), now_us() + PAUSE_MAX_US);
+    let (first, deadline) = (sent_position(), now_us() + PAUSE_MAX_US);
     if first.is_none() || first == STALLED_AT.get() {
         return;
     }
@@ -58,7 +58,7 @@ extern "C-unwind" fn await_senders() {
         let own = pg_sys::XactLastRecEnd;
         // Senders read only what is flushed.
         pg_sys::XLogFlush(own);
-        while sent().is_some_and(|it| it + LEAD_BYTES < own)
+        while sent_position().is_some_and(|it| it + LEAD_BYTES < own)
             && (&raw const pg_sys::InterruptPending).read_volatile() == 0
         {
             if now_us() >= deadline {
@@ -70,7 +70,7 @@ extern "C-unwind" fn await_senders() {
 }
 
 /// The position that enough senders for a commit have reached. `None` if there aren't so many.
-fn sent() -> Option<u64> {
+fn sent_position() -> Option<u64> {
     // SAFETY: the array has so many entries. Aligned reads of these integers are atomic, and a stale one misjudges only one pause.
     unsafe {
         let (needed, first) = (
@@ -78,7 +78,7 @@ fn sent() -> Option<u64> {
             (&raw const (*pg_sys::WalSndCtl).walsnds).cast::<pg_sys::WalSnd>(),
         );
         let senders =
-            (0..pg_sys::max_wal_senders as usize).map(|place| first.add(place).read_volatile());
+            (0..pg_sys::max_wal_senders as usize).map(|index| first.add(index).read_volatile());
         let mut positions: Vec<u64> = senders
             .filter(|it| {
                 it.pid != 0

@@ -65,18 +65,18 @@ unsafe extern "C-unwind" {
 }
 
 /// `lo_creat(mode)`
-pub extern "C-unwind" fn creat(_call: Call) -> Datum {
+pub extern "C-unwind" fn lo_creat(_call: Call) -> Datum {
     create_object(0.into())
 }
 
 /// `lo_create(object)`
-pub extern "C-unwind" fn create(call: Call) -> Datum {
+pub extern "C-unwind" fn lo_create(call: Call) -> Datum {
     create_object(call.value(0))
 }
 
 fn create_object(wanted: Datum) -> Datum {
     // SAFETY: the function takes an OID.
-    unsafe { DirectFunctionCall1Coll(be_lo_create, Oid::INVALID, choose(wanted)) }
+    unsafe { DirectFunctionCall1Coll(be_lo_create, Oid::INVALID, choose_oid(wanted)) }
 }
 
 /// `lo_from_bytea(object, data)`
@@ -86,7 +86,7 @@ pub unsafe extern "C-unwind" fn from_bytea(call: Call) -> Datum {
         let object = DirectFunctionCall2Coll(
             be_lo_from_bytea,
             Oid::INVALID,
-            choose(call.value(0)),
+            choose_oid(call.value(0)),
             call.value(1),
         );
         send_data(object, 0, call.value(1));
@@ -95,10 +95,10 @@ pub unsafe extern "C-unwind" fn from_bytea(call: Call) -> Datum {
 }
 
 /// `lo_import(path [, object])`
-pub unsafe extern "C-unwind" fn import(call: Call) -> Datum {
+pub unsafe extern "C-unwind" fn lo_import(call: Call) -> Datum {
     // SAFETY: passes arguments of the same types.
     unsafe {
-        let wanted = choose(call.arguments().get(1).map_or(0.into(), |it| it.value));
+        let wanted = choose_oid(call.arguments().get(1).map_or(0.into(), |it| it.value));
         let object =
             DirectFunctionCall2Coll(be_lo_import_with_oid, Oid::INVALID, call.value(0), wanted);
         send_content(object);
@@ -107,7 +107,7 @@ pub unsafe extern "C-unwind" fn import(call: Call) -> Datum {
 }
 
 /// `lo_open(object, mode)`
-pub unsafe extern "C-unwind" fn open(call: Call) -> Datum {
+pub unsafe extern "C-unwind" fn lo_open(call: Call) -> Datum {
     // SAFETY: passes the call on.
     let (descriptor, object) = (unsafe { be_lo_open(call) }, call.value(0));
     OPENED.with_borrow_mut(|opened| opened.insert(descriptor.value() as i32, object));
@@ -115,18 +115,22 @@ pub unsafe extern "C-unwind" fn open(call: Call) -> Datum {
 }
 
 /// `lowrite(descriptor, data)`
-pub unsafe extern "C-unwind" fn write(call: Call) -> Datum {
+pub unsafe extern "C-unwind" fn lo_write(call: Call) -> Datum {
     // SAFETY: passes the call on, and its descriptor.
     unsafe {
         let written = be_lowrite(call);
         let end = DirectFunctionCall1Coll(be_lo_tell64, Oid::INVALID, call.value(0));
-        send_data(opened(call), end.value() - written.value(), call.value(1));
+        send_data(
+            opened_object(call),
+            end.value() - written.value(),
+            call.value(1),
+        );
         written
     }
 }
 
 /// `lo_put(object, position, data)`
-pub unsafe extern "C-unwind" fn put(call: Call) -> Datum {
+pub unsafe extern "C-unwind" fn lo_put(call: Call) -> Datum {
     // SAFETY: passes the call on.
     unsafe {
         let result = be_lo_put(call);
@@ -136,33 +140,36 @@ pub unsafe extern "C-unwind" fn put(call: Call) -> Datum {
 }
 
 /// `lo_truncate(descriptor, length)`
-pub unsafe extern "C-unwind" fn truncate(call: Call) -> Datum {
+pub unsafe extern "C-unwind" fn lo_truncate(call: Call) -> Datum {
     // SAFETY: passes the call on.
     let result = unsafe { be_lo_truncate(call) };
-    send_length(opened(call), call.value(1).value() as u32 as usize);
+    send_length(opened_object(call), call.value(1).value() as u32 as usize);
     result
 }
 
 /// `lo_truncate64(descriptor, length)`
-pub unsafe extern "C-unwind" fn truncate64(call: Call) -> Datum {
+pub unsafe extern "C-unwind" fn lo_truncate64(call: Call) -> Datum {
     // SAFETY: passes the call on.
     let result = unsafe { be_lo_truncate64(call) };
-    send_length(opened(call), call.value(1).value());
+    send_length(opened_object(call), call.value(1).value());
     result
 }
 
 /// The object whose descriptor is a call's first argument.
-fn opened(call: Call) -> Datum {
+fn opened_object(call: Call) -> Datum {
     let descriptor = call.value(0).value() as i32;
     OPENED.with_borrow(|opened| opened.get(&descriptor).copied().unwrap_or(0.into()))
 }
 
 /// The OID that was asked for, or a free one of this node. 0 leaves the choice to PostgreSQL.
 #[pg_guard]
-extern "C-unwind" fn choose(wanted: Datum) -> Datum {
+extern "C-unwind" fn choose_oid(wanted: Datum) -> Datum {
     // SAFETY: reads the state of the server.
     let is_open = wanted.value() as u32 == 0 && !unsafe { pg_sys::RecoveryInProgress() };
-    let Some(ordinal) = is_open.then(|| own_table::local(c"ordinal")).flatten() else {
+    let Some(ordinal) = is_open
+        .then(|| own_table::read_local_column(c"ordinal"))
+        .flatten()
+    else {
         return wanted;
     };
     for _ in 0..=u32::MAX >> ORDINAL_BITS {
@@ -184,7 +191,7 @@ extern "C-unwind" fn choose(wanted: Datum) -> Datum {
 }
 
 /// Tells `pgaa.note_large_object()` of an application's change. Returns whether the object is replicated.
-fn note(object: Datum, action: u8) -> bool {
+fn note_change(object: Datum, action: u8) -> bool {
     // SAFETY: a variable of this process. Every node runs an extension's script itself.
     if scope::is_mesh_process() || unsafe { pg_sys::creating_extension } {
         return false;
@@ -205,7 +212,7 @@ fn note(object: Datum, action: u8) -> bool {
 /// # Safety
 ///
 /// The data must be a `bytea`.
-unsafe fn emit(object: Datum, action: u8, position: usize, data: Option<Datum>) {
+unsafe fn emit_change(object: Datum, action: u8, position: usize, data: Option<Datum>) {
     let message = [
         Some(object),
         Some(action.into()),
@@ -214,7 +221,7 @@ unsafe fn emit(object: Datum, action: u8, position: usize, data: Option<Datum>) 
         None,
     ];
     // SAFETY: the caller's promise. The other values are not pointers.
-    unsafe { own_table::emit(c"large_object_change", &message) }
+    unsafe { own_table::insert_transient(c"large_object_change", &message) }
 }
 
 /// # Safety
@@ -222,7 +229,7 @@ unsafe fn emit(object: Datum, action: u8, position: usize, data: Option<Datum>) 
 /// The data must be a `bytea`.
 #[pg_guard]
 unsafe extern "C-unwind" fn send_data(object: Datum, position: usize, data: Datum) {
-    if !note(object, WRITE) {
+    if !note_change(object, WRITE) {
         return;
     }
     // SAFETY: the data is a bytea, which outlives its chunks.
@@ -236,7 +243,7 @@ unsafe extern "C-unwind" fn send_data(object: Datum, position: usize, data: Datu
     {
         // SAFETY: the chunk becomes a bytea, which isn't kept.
         unsafe {
-            scratch.run(|| emit(object, WRITE, position, pgrx::IntoDatum::into_datum(chunk)))
+            scratch.run(|| emit_change(object, WRITE, position, pgrx::IntoDatum::into_datum(chunk)))
         };
         pgrx::check_for_interrupts!();
     }
@@ -258,12 +265,12 @@ extern "C-unwind" fn send_content(object: Datum) {
                         CHUNK_BYTES.into(),
                     )
                 });
-                emit(object, WRITE, position, Some(chunk));
+                emit_change(object, WRITE, position, Some(chunk));
                 pgrx::varsize_any_exhdr(chunk.cast_mut_ptr())
             })
         }
     };
-    if note(object, WRITE) {
+    if note_change(object, WRITE) {
         // SAFETY: the calling statement's snapshot doesn't see the new object. After an error the rollback removes this one.
         unsafe {
             pg_sys::PushCopiedSnapshot(pg_sys::GetActiveSnapshot());
@@ -281,9 +288,9 @@ extern "C-unwind" fn send_content(object: Datum) {
 
 #[pg_guard]
 extern "C-unwind" fn send_length(object: Datum, length: usize) {
-    if note(object, TRUNCATE) {
+    if note_change(object, TRUNCATE) {
         // SAFETY: the object is an OID.
-        unsafe { emit(object, TRUNCATE, length, None) };
+        unsafe { emit_change(object, TRUNCATE, length, None) };
     }
 }
 
@@ -292,10 +299,10 @@ extern "C-unwind" fn send_length(object: Datum, length: usize) {
 pub extern "C-unwind" fn note_access(access: ObjectAccessType::Type, object: Oid) {
     match access {
         ObjectAccessType::OAT_POST_CREATE => {
-            note(object.into(), CREATE);
+            note_change(object.into(), CREATE);
         }
         ObjectAccessType::OAT_DROP => {
-            note(object.into(), UNLINK);
+            note_change(object.into(), UNLINK);
         }
         ObjectAccessType::OAT_POST_ALTER => {
             ALTERED.with_borrow_mut(|all| all.insert(object.to_u32()));
@@ -327,6 +334,6 @@ pub extern "C-unwind" fn note_statement(statement: Tree) {
     let parse = |number: Tree| unsafe { pg_sys::oidparse(number.as_ptr()) }.to_u32();
     objects.extend(named_by(statement).into_iter().map(parse));
     for object in objects {
-        note(object.into(), DESCRIBE);
+        note_change(object.into(), DESCRIBE);
     }
 }

@@ -3,7 +3,7 @@
 //! It goes by where a value comes from, not by the parameter's name, so it also covers those of later versions.
 
 use crate::mesh::{origin, scope, worker};
-use crate::pg::{self, bytes, parameters};
+use crate::pg::{self, copy_bytes, parameters};
 use crate::sender;
 use pgrx::pg_sys::{self, GucContext, GucSource};
 use std::cell::Cell;
@@ -87,15 +87,18 @@ fn on_transaction(event: pg_sys::XactEvent::Type) {
         crate::session::raw_text::install();
     }
     if is_worker || is_sender || scope::is_mesh_process() {
-        origin::guard();
+        origin::install_guard();
         restore_server_values();
         let in_workers = PINNED_IN_WORKERS.iter().filter(|_| is_worker);
-        PINNED_EVERYWHERE.iter().chain(in_workers).for_each(pin);
+        PINNED_EVERYWHERE
+            .iter()
+            .chain(in_workers)
+            .for_each(pin_setting);
     }
     // The log hook sees only what would be logged.
     // SAFETY: copies a variable of this process.
     if is_worker && unsafe { pg_sys::log_min_messages } >= pg_sys::WARNING as i32 {
-        pin(&(c"log_min_messages", c"warning"));
+        pin_setting(&(c"log_min_messages", c"warning"));
     }
 }
 
@@ -118,7 +121,7 @@ pub fn reload_if_asked() {
 
 fn is_mesh_worker() -> bool {
     worker::entry_point().is_some_and(|name| name.starts_with(b"pglogical_"))
-        && pg::database() != pg_sys::InvalidOid
+        && pg::database_oid() != pg_sys::InvalidOid
         && worker::own_schema() != pg_sys::InvalidOid
 }
 
@@ -134,7 +137,7 @@ pub fn is_mesh_connection() -> bool {
         // SAFETY: no library is loaded meanwhile.
         unsafe {
             (**parameter).source == GucSource::PGC_S_CLIENT
-                && bytes((**parameter).name) == b"pgaa.replicate_schema"
+                && copy_bytes((**parameter).name) == b"pgaa.replicate_schema"
         }
     };
     pg::runs_as_superuser() && parameters::all().iter().any(is_ours)
@@ -147,7 +150,8 @@ fn restore_server_values() {
     for parameter in parameters::all() {
         // SAFETY: neither source is the default, so PostgreSQL's list of changed parameters stays right.
         unsafe {
-            if overridden.contains(&(*parameter).source) && !is_kept(&bytes((*parameter).name)) {
+            if overridden.contains(&(*parameter).source) && !is_kept(&copy_bytes((*parameter).name))
+            {
                 (*parameter).source = GucSource::PGC_S_FILE;
                 (*parameter).reset_source = GucSource::PGC_S_FILE;
                 needs_reload = true;
@@ -169,7 +173,7 @@ fn is_kept(name: &[u8]) -> bool {
 }
 
 /// As an override it survives a reload and `RESET ALL`. A replicated statement can still set its author's value.
-pub fn pin((name, value): &(&CStr, &CStr)) {
+pub fn pin_setting((name, value): &(&CStr, &CStr)) {
     let (context, source) = (GucContext::PGC_SUSET, GucSource::PGC_S_OVERRIDE);
     // SAFETY: PostgreSQL copies the strings.
     unsafe { pg_sys::SetConfigOption(name.as_ptr(), value.as_ptr(), context, source) }

@@ -5,7 +5,7 @@
 use crate::mesh::{own_table, scope};
 use crate::pg::scratch::Scratch;
 use crate::pg::tree::{Node, Tree};
-use crate::pg::{self, Call, text};
+use crate::pg::{self, Call, text_datum};
 use pgrx::pg_guard;
 use pgrx::pg_sys::{self, Datum, SubTransactionId, XactEvent};
 use std::cell::RefCell;
@@ -39,7 +39,7 @@ pub fn install() {
 }
 
 /// `pg_notify(channel, payload)`
-pub unsafe extern "C-unwind" fn notify(call: Call) -> Datum {
+pub unsafe extern "C-unwind" fn pg_notify_wrapper(call: Call) -> Datum {
     // SAFETY: passes the call on. This frame owns nothing, so an error may jump over it.
     unsafe {
         let result = pg_notify(call);
@@ -54,25 +54,27 @@ pub unsafe extern "C-unwind" fn notify(call: Call) -> Datum {
 #[pg_guard]
 unsafe extern "C-unwind" fn note_call(call: Call) {
     // SAFETY: both arguments are texts or null.
-    note([0, 1].map(|place| call.get(place).map(|text| unsafe { pg::c_string(text) })));
+    note_notification(
+        [0, 1].map(|index| call.get(index).map(|text| unsafe { pg::c_string(text) })),
+    );
 }
 
 /// Call it after the statement has succeeded.
 #[pg_guard]
 pub extern "C-unwind" fn note_statement(statement: Tree) {
     if let Node::Notify(notify) = statement.node() {
-        note([notify.conditionname(), notify.payload()]);
+        note_notification([notify.conditionname(), notify.payload()]);
     }
 }
 
 /// Every node runs a replica trigger, a replicated statement or an extension's script itself.
-fn note(parts: [Option<&CStr>; 2]) {
+fn note_notification(parts: [Option<&CStr>; 2]) {
     // SAFETY: copies a variable of this process.
     if scope::is_mesh_process() || unsafe { pg_sys::creating_extension } {
         return;
     }
     let notification = Rc::new(parts.map(|part| part.unwrap_or_default().to_owned()));
-    let subtransaction = pg::subtransaction();
+    let subtransaction = pg::subtransaction_id();
     PENDING.with_borrow_mut(|pending| {
         if pending.distinct.insert(Rc::clone(&notification)) {
             pending.in_order.push((subtransaction, notification));
@@ -94,9 +96,9 @@ fn on_transaction(event: XactEvent::Type) {
         // SAFETY: both columns are texts.
         unsafe {
             scratch.run(|| {
-                own_table::emit(
+                own_table::insert_transient(
                     c"notification",
-                    &parts.each_ref().map(|part| Some(text(part))),
+                    &parts.each_ref().map(|part| Some(text_datum(part))),
                 )
             })
         };

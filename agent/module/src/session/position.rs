@@ -40,7 +40,7 @@ fn end_of_previous(next: u64, segment_bytes: u64) -> u64 {
 /// `pgaa.await_origin(origin, target, time_ms)`: returns whether the position is visible.
 #[pg_guard]
 pub extern "C-unwind" fn await_origin(call: Call) -> pg_sys::Datum {
-    let [origin, target, time_ms] = [0, 1, 2].map(|place| call.value(place).value() as u64);
+    let [origin, target, time_ms] = [0, 1, 2].map(|index| call.value(index).value() as u64);
     // SAFETY: reads the state of this process.
     if pg::keeps_snapshot() && unsafe { pg_sys::IsTransactionBlock() } {
         pgrx::ereport!(
@@ -49,7 +49,7 @@ pub extern "C-unwind" fn await_origin(call: Call) -> pg_sys::Datum {
             "this transaction keeps its snapshot, and would not see what it has waited for: call pgaa.wait_for() before BEGIN"
         );
     }
-    ignore_snapshots(progress::visible(origin as u16) < target);
+    ignore_snapshots(progress::visible_position(origin as u16) < target);
     let is_visible = progress::await_visible(origin as u16, target, time_ms.cast_signed());
     ignore_snapshots(false);
     is_visible.into()

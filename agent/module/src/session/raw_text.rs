@@ -14,27 +14,30 @@ use std::ffi::{CStr, c_int};
 const ESCAPES: u32 = 0x10_FE00;
 
 /// Bounds the buffer of one conversion.
-const PIECE_BYTES: usize = 1024;
+const CHUNK_BYTES: usize = 1024;
 
 /// Call it once in a session of the agent.
 pub fn install() {
-    if encoding() != PG_UTF8 as c_int {
-        builtins::replace(&[(pg_sys::F_TEXTRECV, receive), (pg_sys::F_TEXTSEND, send)]);
+    if database_encoding() != PG_UTF8 as c_int {
+        builtins::replace_builtins(&[
+            (pg_sys::F_TEXTRECV, text_receive),
+            (pg_sys::F_TEXTSEND, text_send),
+        ]);
     }
 }
 
-fn encoding() -> c_int {
+fn database_encoding() -> c_int {
     // SAFETY: reads a variable of this process.
     unsafe { pg_sys::GetDatabaseEncoding() }
 }
 
-fn escape(bytes: &[u8]) -> impl Iterator<Item = char> {
+fn escape_bytes(bytes: &[u8]) -> impl Iterator<Item = char> {
     bytes
         .iter()
         .filter_map(|byte| char::from_u32(ESCAPES + u32::from(*byte)))
 }
 
-fn unescape(character: char) -> Option<u8> {
+fn unescape_char(character: char) -> Option<u8> {
     u32::from(character)
         .checked_sub(ESCAPES)?
         .try_into()
@@ -47,25 +50,25 @@ fn from_unknown(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
         for character in chunk.valid().chars() {
-            match unescape(character) {
-                Some(_) => text.extend(escape(character.to_string().as_bytes())),
+            match unescape_char(character) {
+                Some(_) => text.extend(escape_bytes(character.to_string().as_bytes())),
                 None => text.push(character),
             }
         }
-        text.extend(escape(chunk.invalid()));
+        text.extend(escape_bytes(chunk.invalid()));
     }
     text
 }
 
 fn from_known(mut bytes: &[u8]) -> String {
-    let (mut text, mut buffer) = (String::new(), [0; 4 * PIECE_BYTES + 1]);
-    let (from, to) = (encoding(), PG_UTF8 as c_int);
+    let (mut text, mut buffer) = (String::new(), [0; 4 * CHUNK_BYTES + 1]);
+    let (from, to) = (database_encoding(), PG_UTF8 as c_int);
     // SAFETY: a catalog lookup.
     let conversion = unsafe { pg_sys::FindDefaultConversionProc(from, to) };
     while !bytes.is_empty() {
         let (start, length) = (
             bytes.as_ptr().cast_mut(),
-            bytes.len().min(PIECE_BYTES) as c_int,
+            bytes.len().min(CHUNK_BYTES) as c_int,
         );
         // SAFETY: it only reads the source, stops at a character that it can't convert, and terminates the buffer.
         let mut done = unsafe {
@@ -88,7 +91,7 @@ fn from_known(mut bytes: &[u8]) -> String {
             done = bytes
                 .len()
                 .min(unsafe { pg_sys::pg_encoding_mblen(from, start.cast()) } as usize);
-            text.extend(escape(&bytes[..done]));
+            text.extend(escape_bytes(&bytes[..done]));
         }
         bytes = &bytes[done..];
     }
@@ -97,10 +100,10 @@ fn from_known(mut bytes: &[u8]) -> String {
 
 /// `textsend()`
 #[pg_guard]
-unsafe extern "C-unwind" fn send(call: Call) -> Datum {
+unsafe extern "C-unwind" fn text_send(call: Call) -> Datum {
     // SAFETY: text is stored as bytea is.
     let bytes = unsafe { <&[u8]>::from_datum(call.value(0), false) }.unwrap_or_default();
-    let text = if encoding() == PG_SQL_ASCII as c_int || bytes.is_ascii() {
+    let text = if database_encoding() == PG_SQL_ASCII as c_int || bytes.is_ascii() {
         from_unknown(bytes)
     } else {
         from_known(bytes)
@@ -110,7 +113,7 @@ unsafe extern "C-unwind" fn send(call: Call) -> Datum {
 
 /// `textrecv()`
 #[pg_guard]
-unsafe extern "C-unwind" fn receive(call: Call) -> Datum {
+unsafe extern "C-unwind" fn text_receive(call: Call) -> Datum {
     // SAFETY: the argument is a message, whose rest is the value.
     let received = unsafe {
         let message = call.value(0).cast_mut_ptr::<pg_sys::StringInfoData>();
@@ -123,8 +126,8 @@ unsafe extern "C-unwind" fn receive(call: Call) -> Datum {
     let Ok(text) = str::from_utf8(received) else {
         pgrx::error!("the agent has sent a text that isn't UTF-8");
     };
-    let (mut bytes, mut escaped) = (Vec::new(), text.chars().filter_map(unescape));
-    for piece in text.split(|character| unescape(character).is_some()) {
+    let (mut bytes, mut escaped) = (Vec::new(), text.chars().filter_map(unescape_char));
+    for piece in text.split(|character| unescape_char(character).is_some()) {
         let start = piece.as_ptr().cast();
         // SAFETY: the result is the argument itself, or a terminated string.
         bytes.extend_from_slice(unsafe {
@@ -150,7 +153,7 @@ mod tests {
         let false_escape = "\u{10FEF6}".as_bytes();
         let bytes: Vec<u8> = from_unknown(false_escape)
             .chars()
-            .filter_map(unescape)
+            .filter_map(unescape_char)
             .collect();
         assert_eq!(bytes, false_escape);
     }

@@ -29,7 +29,10 @@ pub unsafe extern "C-unwind" fn freeze_copy(call: Call) -> pg_sys::Datum {
         pg_sys::LockBuffer(buffer, pg_sys::BUFFER_LOCK_EXCLUSIVE as i32);
         let record = pg_sys::GenericXLogStart(table.as_ptr());
         let page = pg_sys::GenericXLogRegisterBuffer(record, buffer, 0);
-        let Some(row) = header(page, offset).as_mut().filter(|row| is_new(row)) else {
+        let Some(row) = tuple_header(page, offset)
+            .as_mut()
+            .filter(|row| is_new(row))
+        else {
             pgrx::error!(
                 "the row ({block},{offset}) is not one that this transaction has inserted"
             );
@@ -47,7 +50,7 @@ pub unsafe extern "C-unwind" fn freeze_copy(call: Call) -> pg_sys::Datum {
 /// # Safety
 ///
 /// The page must belong to a heap.
-unsafe fn header(page: pg_sys::Page, offset: u16) -> pg_sys::HeapTupleHeader {
+unsafe fn tuple_header(page: pg_sys::Page, offset: u16) -> pg_sys::HeapTupleHeader {
     // SAFETY: the caller passes a heap page, and the offset is checked against it.
     unsafe {
         // pgrx has the accessors of pages for PostgreSQL 15 only.

@@ -33,11 +33,11 @@ pub unsafe extern "C-unwind" fn run_as(call: Call) -> pg_sys::Datum {
     // SAFETY: PL/pgSQL stores all rows in the shared result before it returns. This frame owns nothing, so an error
     // may jump over it; the rollback restores the role.
     unsafe {
-        let frame = enter(call);
+        let frame = enter_role(call);
         if let Some(execute_text) = (*(*frame.inner).flinfo).fn_addr {
             execute_text(frame.inner);
         }
-        leave(frame);
+        leave_role(frame);
     }
     call.result(None)
 }
@@ -46,7 +46,7 @@ pub unsafe extern "C-unwind" fn run_as(call: Call) -> pg_sys::Datum {
 ///
 /// The call must be one of `pgaa.run_as`.
 #[pg_guard]
-unsafe extern "C-unwind" fn enter(call: Call) -> Frame {
+unsafe extern "C-unwind" fn enter_role(call: Call) -> Frame {
     let role_name = call.get(0).filter(|_| pg::runs_as_superuser());
     let Some(role_name) = role_name else {
         pgrx::error!("pgaa.run_as must be called by a superuser, with a role");
@@ -58,7 +58,7 @@ unsafe extern "C-unwind" fn enter(call: Call) -> Frame {
     let frame = Frame {
         caller: Identity::current(),
         role_name,
-        lasting_statements: statements::lasting(),
+        lasting_statements: statements::lasting_count(),
         inner: inner_call(call),
     };
     set_local(c"pgaa.runs_as", name);
@@ -92,13 +92,13 @@ fn inner_call(outer: Call) -> pg_sys::FunctionCallInfo {
 }
 
 #[pg_guard]
-extern "C-unwind" fn leave(frame: Frame) {
+extern "C-unwind" fn leave_role(frame: Frame) {
     frame.caller.assume();
-    crate::session::statement::clock::restore();
+    crate::session::statement::clock::restore_times();
     // SAFETY: does what RESET ALL does.
     unsafe { pg_sys::ResetAllOptions() };
     set_local(c"search_path", c"pg_catalog, pg_temp");
-    if statements::lasting() != frame.lasting_statements {
+    if statements::lasting_count() != frame.lasting_statements {
         let check = own_function(c"refuse_leftovers", &[pg_sys::TEXTOID]);
         // SAFETY: the function takes a text.
         unsafe {
@@ -108,5 +108,5 @@ extern "C-unwind" fn leave(frame: Frame) {
 }
 
 fn set_local(name: &CStr, value: &CStr) {
-    pg::set(name, value, pg_sys::GucAction::GUC_ACTION_LOCAL);
+    pg::set_parameter(name, value, pg_sys::GucAction::GUC_ACTION_LOCAL);
 }

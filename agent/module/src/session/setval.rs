@@ -30,7 +30,7 @@ extern "C-unwind" fn is_for_another_node(call: Call) -> bool {
     if matches!(Identity::current().scope(), Scope::Mesh | Scope::Own) {
         return false;
     }
-    crate::session::home::fence();
+    crate::session::home::fence_writes();
     let types = [pg_sys::REGCLASSOID, pg_sys::INT8OID, pg_sys::BOOLOID];
     let Some(share) = find_own_function(c"share_value", &types) else {
         return false;

@@ -103,7 +103,7 @@ impl World {
             author
         };
         let age = Age::Exact(commit(row.stamp.at_us, origin));
-        let verdict = rule::decide(action, age, was_seen, commit(stamp.at_us, from));
+        let verdict = rule::resolve_conflict(action, age, was_seen, commit(stamp.at_us, from));
         if verdict.is_queued {
             self.name(to, key, None);
         }

@@ -30,15 +30,15 @@ pub fn own_stream() -> Option<StreamId> {
 }
 
 pub(super) fn redirection() -> (*const (), *const ()) {
-    (LIBPQ.connect as _, connect as _)
+    (LIBPQ.connect as _, connect_hook as _)
 }
 
 /// Call it in an apply worker's first transaction.
 pub fn install() {
-    streams::catalog::refresh();
+    streams::catalog::refresh_streams();
     // SAFETY: the callback takes no argument. It runs after the one that releases the origin, which is registered later.
     unsafe { pg_sys::on_shmem_exit(Some(on_exit), 0.into()) };
-    let own = (pg::database().to_u32(), worker::subscription());
+    let own = (pg::database_oid().to_u32(), worker::subscription_id());
     OWN.set(streams::with_all(|all| {
         let stream = all
             .iter_mut()
@@ -49,10 +49,10 @@ pub fn install() {
     if let Some(id) = OWN.get() {
         let (function, replacement) = redirection();
         // SAFETY: both have the same signature.
-        super::require(unsafe { patch::redirect(function, replacement) });
+        super::require_patched(unsafe { patch::redirect_import(function, replacement) });
         // pglogical fails if a relay is using the origin.
-        retry(ORIGIN_MS_MAX, || {
-            streams::with(id, |it| it.borrower).filter(|pid| *pid == 0)
+        retry_for(ORIGIN_MS_MAX, || {
+            streams::with_stream(id, |it| it.borrower).filter(|pid| *pid == 0)
         });
     }
 }
@@ -72,7 +72,7 @@ extern "C-unwind" fn on_exit(_code: c_int, _argument: pg_sys::Datum) {
     });
 }
 
-fn retry<T>(time_ms: u32, mut attempt: impl FnMut() -> Option<T>) -> Option<T> {
+fn retry_for<T>(time_ms: u32, mut attempt: impl FnMut() -> Option<T>) -> Option<T> {
     // SAFETY: the worker has written nothing yet. The wait uses no latch.
     let pause = || unsafe {
         if is_terminated() {
@@ -92,12 +92,12 @@ fn retry<T>(time_ms: u32, mut attempt: impl FnMut() -> Option<T>) -> Option<T> {
 
 /// Stands for `PQconnectdbParams()`.
 #[pg_guard]
-unsafe extern "C-unwind" fn connect(keys: Strings, values: Strings, expands: c_int) -> Handle {
-    let Some(stream) = OWN.get().and_then(|id| streams::with(id, |it| *it)) else {
+unsafe extern "C-unwind" fn connect_hook(keys: Strings, values: Strings, expands: c_int) -> Handle {
+    let Some(stream) = OWN.get().and_then(|id| streams::with_stream(id, |it| *it)) else {
         // SAFETY: passes the call on.
         return unsafe { (LIBPQ.connect)(keys, values, expands) };
     };
-    let has_backlog = stream.stored.end > progress::visible(stream.id.origin);
+    let has_backlog = stream.stored.end > progress::visible_position(stream.id.origin);
     // Only a receiver reads a spool. The second attempt is for one that was just ending.
     if (has_backlog || stream.receiver != 0 || has_room())
         && let Some(connection) = to_receiver(stream.id).or_else(|| to_receiver(stream.id))
@@ -107,7 +107,7 @@ unsafe extern "C-unwind" fn connect(keys: Strings, values: Strings, expands: c_i
     if !stream.source.is_direct {
         pgrx::error!("the spool can't be applied without a receiver: raise max_worker_processes");
     }
-    streams::with(stream.id, |it| {
+    streams::with_stream(stream.id, |it| {
         it.requested = Some(stream.source.relayed);
         it.wake_receiver();
     });
@@ -126,10 +126,10 @@ fn to_receiver(id: StreamId) -> Option<Connection> {
     let name = format!("pgaa receiver {}:{}", id.database, id.subscription);
     let (mut started, mut refused) = (None, None);
     // The inner `None` gives up.
-    retry(START_MS_MAX, || {
-        match streams::with(id, |it| (it.receiver, it.socket)) {
+    retry_for(START_MS_MAX, || {
+        match streams::with_stream(id, |it| (it.receiver, it.socket)) {
             Some((0, _)) if started.is_none() => {
-                started = retry(PROCESS_MS_MAX, || {
+                started = retry_for(PROCESS_MS_MAX, || {
                     Process::start(&name, "pgaa_receiver_main", id.origin)
                 });
                 started.is_none().then_some(None)
@@ -139,7 +139,7 @@ fn to_receiver(id: StreamId) -> Option<Connection> {
                 .is_some_and(Process::has_ended)
                 .then_some(None),
             Some((pid, Some(socket))) if refused.replace(socket) != Some(socket) => {
-                dial(pid, socket).map(Some)
+                dial_receiver(pid, socket).map(Some)
             }
             Some(_) => None,
             None => Some(None),
@@ -147,12 +147,12 @@ fn to_receiver(id: StreamId) -> Option<Connection> {
     })?
 }
 
-fn dial(receiver: i32, socket: u64) -> Option<Connection> {
+fn dial_receiver(receiver: i32, socket: u64) -> Option<Connection> {
     let host = CString::new(format!("@{}", streams::socket_directory(socket))).ok()?;
     // The last ones override the server's environment.
     let rest = c"port=1 user=pgaa password=none hostaddr='' sslmode=disable gssencmode=disable channel_binding=disable target_session_attrs=any";
     let connection = Connection::open(&[(c"dbname", rest), (c"host", &host)], true);
-    (connection.is_open() && sockets::peer(connection.socket()) == Some(receiver))
+    (connection.is_open() && sockets::peer_pid(connection.socket()) == Some(receiver))
         .then_some(connection)
 }
 
@@ -162,10 +162,10 @@ fn dial(receiver: i32, socket: u64) -> Option<Connection> {
 unsafe fn to_provider(source: &Source, keys: Strings, values: Strings) -> Connection {
     let dsn = source.connection_string(false);
     // SAFETY: the caller's promise.
-    let given = (0..).map_while(|place| unsafe {
+    let given = (0..).map_while(|index| unsafe {
         Some((
-            pg::optional_str(*keys.add(place))?,
-            pg::optional_str(*values.add(place)),
+            pg::optional_str(*keys.add(index))?,
+            pg::optional_str(*values.add(index)),
         ))
     });
     let parameters = given.filter_map(|(key, value)| {

@@ -5,8 +5,8 @@ use crate::apply::transaction::{self, Change, LateCommit, Lateness};
 use crate::mesh::own_function::{call_with, find_own_function, own_function};
 use crate::mesh::{origins, schema_version, wal_message, worker};
 use crate::pg::scratch::Scratch;
-use crate::pg::text;
-use crate::rows::encode;
+use crate::pg::text_datum;
+use crate::rows::encode_row;
 use crate::session::home;
 use pgrx::pg_sys::{self, BOOLOID, INT8OID, OIDOID, TEXTARRAYOID, TEXTOID, TIMESTAMPTZOID};
 use std::cell::Cell;
@@ -24,27 +24,27 @@ thread_local! {
 
 /// Is the current transaction late? Call it before it locks a table of users.
 pub fn is_late() -> bool {
-    if let Lateness::Unknown = lateness() {
-        set_lateness(classify().unwrap_or(Lateness::Ordinary));
+    if let Lateness::Unknown = current_lateness() {
+        set_lateness(classify_commit().unwrap_or(Lateness::Ordinary));
     }
-    matches!(lateness(), Lateness::Late(_))
+    matches!(current_lateness(), Lateness::Late(_))
 }
 
-fn lateness() -> Lateness {
-    transaction::with(|current| current.lateness)
+fn current_lateness() -> Lateness {
+    transaction::with_current(|current| current.lateness)
 }
 
 fn set_lateness(lateness: Lateness) {
-    transaction::with(|current| current.lateness = lateness);
+    transaction::with_current(|current| current.lateness = lateness);
 }
 
-fn classify() -> Option<Lateness> {
-    let authorship = order::authorship().filter(|_| home::has_one_writer())?;
+fn classify_commit() -> Option<Lateness> {
+    let authorship = order::current_authorship().filter(|_| home::has_one_writer())?;
     let function = find_own_function(c"home_for", &[OIDOID])?;
     // The next term begins after this transaction.
-    super::route::lock(c"pgaa.home_term");
+    super::route::lock_target(c"pgaa.home_term");
     let origin = worker::remote_commit().origin;
-    let now = (origin, schema_version::invalidations());
+    let now = (origin, schema_version::invalidation_count());
     if let Some((_, known)) = SETTLED.get().filter(|(read_at, _)| *read_at == now) {
         return Some(known);
     }
@@ -68,8 +68,8 @@ fn classify() -> Option<Lateness> {
 }
 
 /// Holds a change of a transaction that [`is_late`]. `steps` are the schema changes that it was written without.
-pub fn hold(steps: Option<&CStr>, change: Change) {
-    let Lateness::Late(mut commit) = lateness() else {
+pub fn hold_change(steps: Option<&CStr>, change: Change) {
+    let Lateness::Late(mut commit) = current_lateness() else {
         return;
     };
     commit.held += 1;
@@ -79,10 +79,10 @@ pub fn hold(steps: Option<&CStr>, change: Change) {
         (INT8OID, commit.commit_lsn.into()),
         (TIMESTAMPTZOID, worker::remote_commit().at.into()),
         (INT8OID, commit.held.into()),
-        (TEXTOID, text(&change.table)),
-        (TEXTOID, text(steps.unwrap_or_default())),
-        (TEXTARRAYOID, encode(&change.old.unwrap_or_default())),
-        (TEXTARRAYOID, encode(&change.new.unwrap_or_default())),
+        (TEXTOID, text_datum(&change.table)),
+        (TEXTOID, text_datum(steps.unwrap_or_default())),
+        (TEXTARRAYOID, encode_row(&change.old.unwrap_or_default())),
+        (TEXTARRAYOID, encode_row(&change.new.unwrap_or_default())),
     ]
     .into_iter()
     .unzip();
@@ -91,27 +91,27 @@ pub fn hold(steps: Option<&CStr>, change: Change) {
 }
 
 /// A schema change can't be withdrawn. So the changes before it are applied, and those behind it aren't held.
-pub fn release() {
+pub fn release_held() {
     if is_late()
-        && let Lateness::Late(commit) = lateness()
+        && let Lateness::Late(commit) = current_lateness()
     {
         set_lateness(Lateness::Ordinary);
-        judge(commit, true);
+        apply_or_withdraw(commit, true);
     }
 }
 
 /// Call it before pglogical commits.
-pub fn finish() {
-    if let Lateness::Late(commit) = lateness() {
+pub fn finish_transaction() {
+    if let Lateness::Late(commit) = current_lateness() {
         // With the same rows as the home had, this node comes to the same result.
         if commit.held > 0 && commit.home != 0 && !IS_HOME_SILENT.get() {
             IS_HOME_SILENT.set(!order::await_dependant(HOME_FIRST_MS));
         }
-        judge(commit, false);
+        apply_or_withdraw(commit, false);
     }
 }
 
-fn judge(commit: LateCommit, must_apply: bool) {
+fn apply_or_withdraw(commit: LateCommit, must_apply: bool) {
     let arguments: [pg_sys::Datum; 3] = [
         commit.author.into(),
         commit.commit_lsn.into(),
@@ -122,7 +122,8 @@ fn judge(commit: LateCommit, must_apply: bool) {
         Scratch::new(c"pgaa late commit").run(|| {
             let function = own_function(c"judge_late_commit", &[INT8OID, INT8OID, BOOLOID]);
             call_with(function, &arguments);
-            let messages = transaction::with(|current| std::mem::take(&mut current.held_messages));
+            let messages =
+                transaction::with_current(|current| std::mem::take(&mut current.held_messages));
             let is_withdrawn = || {
                 let answer = call_with(
                     own_function(c"is_withdrawn", &[INT8OID, INT8OID]),
@@ -133,7 +134,7 @@ fn judge(commit: LateCommit, must_apply: bool) {
             if !messages.is_empty() && !is_withdrawn() {
                 messages
                     .iter()
-                    .for_each(|(prefix, content)| wal_message::log(prefix, content));
+                    .for_each(|(prefix, content)| wal_message::log_transactional(prefix, content));
             }
         });
     }

@@ -101,7 +101,7 @@ pub unsafe fn next_message(connection: Handle) -> (*mut u8, c_int) {
 }
 
 /// In rows. With few buffers, the pages that are read much earlier would be evicted again.
-fn distance() -> usize {
+fn distance_rows() -> usize {
     const BUFFERS_PER_ROW: usize = 64;
     // SAFETY: copies a setting.
     (unsafe { pg_sys::NBuffers } as usize / BUFFERS_PER_ROW).clamp(16, ROWS_MAX)
@@ -113,7 +113,10 @@ impl LookAhead {
         let is_run_over = self.run_bytes >= if is_large { LARGE_RUN_BYTES } else { RUN_BYTES };
         // SAFETY: the callers pass an open connection. The latch is this process's.
         let message = unsafe {
-            if self.credit.suffices() && self.rows <= distance() * 7 / 8 && prefetch::size() > 0 {
+            if self.credit.suffices()
+                && self.rows <= distance_rows() * 7 / 8
+                && prefetch::pool_size() > 0
+            {
                 self.fill(connection);
             }
             if is_run_over && !self.messages.is_empty() && !self.has_ended() {
@@ -149,7 +152,7 @@ impl LookAhead {
     }
 
     unsafe fn fill(&mut self, connection: Handle) {
-        while self.rows < distance() && self.bytes < BYTES_MAX && !self.has_ended() {
+        while self.rows < distance_rows() && self.bytes < BYTES_MAX && !self.has_ended() {
             // SAFETY: the callers pass an open connection.
             let mut message = unsafe { self.read(connection, true) };
             if message.length == 0 {
@@ -197,7 +200,7 @@ impl LookAhead {
             return None;
         };
         let job = Job::encode(self.tables.get(&table)?, wire::payload(message))?;
-        prefetch::request(&job)
+        prefetch::enqueue_job(&job)
     }
 
     fn begin_row(&mut self, ticket: Option<Ticket>) {
@@ -209,7 +212,7 @@ impl LookAhead {
         };
         self.pages_read = (now, watched);
         self.current = Some(Current {
-            was_prefetched: ticket.is_some_and(prefetch::withdraw),
+            was_prefetched: ticket.is_some_and(prefetch::withdraw_job),
             watch: (watched > 0).then(StallWatch::start),
         });
     }

@@ -9,32 +9,34 @@ use pgrx::pg_sys::TEXTOID;
 use std::ffi::{CStr, CString};
 
 /// Returns whether the stream's message was a logical one.
-pub fn take(message: &[u8]) -> bool {
-    let Some((prefix, content)) = message.strip_prefix(wire::LOGICAL_MESSAGE).and_then(parse)
+pub fn consume_message(message: &[u8]) -> bool {
+    let Some((prefix, content)) = message
+        .strip_prefix(wire::LOGICAL_MESSAGE)
+        .and_then(parse_message)
     else {
         return false;
     };
-    transaction::open();
+    transaction::ensure_open();
     // SAFETY: nothing is kept of the memory context.
     unsafe { Scratch::new(c"pgaa logical message").run(|| apply_message(prefix, content)) };
     true
 }
 
 fn apply_message(prefix: &CStr, content: &[u8]) {
-    guard::flush(false);
+    guard::flush_batch(false);
     if prefix == wal_message::ANALYZE {
         queue_analyze(content);
     } else if late_commit::is_late() {
-        return transaction::with(|current| {
+        return transaction::with_current(|current| {
             current
                 .held_messages
                 .push((prefix.to_owned(), content.to_vec()))
         });
     }
-    wal_message::log(prefix, content);
+    wal_message::log_transactional(prefix, content);
 }
 
-fn parse(message: &[u8]) -> Option<(&CStr, &[u8])> {
+fn parse_message(message: &[u8]) -> Option<(&CStr, &[u8])> {
     let prefix = CStr::from_bytes_until_nul(message).ok()?;
     Some((prefix, &message[prefix.count_bytes() + 1..]))
 }
@@ -46,6 +48,6 @@ fn queue_analyze(table: &[u8]) {
         CString::new(table),
     ) {
         // SAFETY: the function takes a text, and returns nothing.
-        unsafe { call_with(function, &[pg::text(&table)]) };
+        unsafe { call_with(function, &[pg::text_datum(&table)]) };
     }
 }

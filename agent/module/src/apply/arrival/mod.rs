@@ -20,8 +20,8 @@ use crate::mesh::own_function::{call_with, find_own_function};
 use crate::mesh::wire::{LOGICAL_MESSAGE, MARK, SCHEMA_VERSION, UNREADABLE};
 use crate::pg::patch;
 use crate::pg::scratch::Scratch;
-use crate::rows::cache::{CHECKED, cached};
-use crate::rows::{RowText, decode};
+use crate::rows::cache::{CHECKED, get_or_load};
+use crate::rows::{RowText, decode_row};
 use pgrx::pg_sys;
 use protocol::{Reader, RemoteTable, RowChange};
 use std::cell::RefCell;
@@ -44,7 +44,7 @@ thread_local! {
 
 /// The functions that pglogical imports, each with its replacement.
 fn redirections() -> impl Iterator<Item = (*const (), *const ())> {
-    libpq::replacements()
+    libpq::function_replacements()
         .into_iter()
         .chain([(pg_usleep as _, skip_apply_delay as _)])
 }
@@ -57,7 +57,7 @@ pub fn check_pglogical() {
                 connect::redirection(),
                 crate::sender::key_columns::redirection(),
             ])
-            .for_each(|(function, _)| require(patch::find_import(function).map(drop)));
+            .for_each(|(function, _)| require_patched(patch::find_import(function).map(drop)));
     }
 }
 
@@ -67,11 +67,11 @@ pub fn install() {
     continuity::install();
     for (function, replacement) in redirections() {
         // SAFETY: each replacement has the signature of its function.
-        require(unsafe { patch::redirect(function, replacement) });
+        require_patched(unsafe { patch::redirect_import(function, replacement) });
     }
 }
 
-fn require(outcome: std::io::Result<()>) {
+fn require_patched(outcome: std::io::Result<()>) {
     if let Err(error) = outcome {
         pgrx::error!("pgaa's server module doesn't support this build of pglogical: {error}");
     }
@@ -82,35 +82,38 @@ fn require(outcome: std::io::Result<()>) {
 extern "C-unwind" fn skip_apply_delay(_microseconds: c_long) {}
 
 /// Returns whether the module has applied one of pglogical's messages itself.
-fn take(message: &[u8]) -> bool {
+fn consume_message(message: &[u8]) -> bool {
     let is_change = matches!(message.first(), Some(b'I' | b'U' | b'D'))
         || message.starts_with(UNREADABLE)
         || message.starts_with(LOGICAL_MESSAGE);
-    if is_change && transaction::with(|current| current.is_duplicate) {
+    if is_change && transaction::with_current(|current| current.is_duplicate) {
         return true;
     }
-    if take_mark(message) || unreadable::take(message) || messages::take(message) {
+    if take_mark(message)
+        || unreadable::consume_report(message)
+        || messages::consume_message(message)
+    {
         return true;
     }
     let mut reader = Reader(message);
     match (message.first(), message.strip_prefix(SCHEMA_VERSION)) {
         (_, Some(version)) => route::set_provider_version(version),
-        (Some(b'B'), _) => begin(reader.begin().unwrap_or_default()),
-        (Some(b'R'), _) => _ = describe(reader),
+        (Some(b'B'), _) => on_begin(reader.begin().unwrap_or_default()),
+        (Some(b'R'), _) => _ = on_relation(reader),
         (Some(b'I' | b'U' | b'D'), _) => {
             // SAFETY: the result is a boolean.
             return unsafe { Scratch::new(c"pgaa arrival").run(|| take_row(reader)) };
         }
-        (Some(b'C'), _) => commit(),
+        (Some(b'C'), _) => on_commit(),
         _ => {}
     }
     false
 }
 
-fn begin((commit_lsn, xid): (u64, u32)) {
+fn on_begin((commit_lsn, xid): (u64, u32)) {
     housekeeping::between_transactions();
-    let failures = failure::count(commit_lsn);
-    transaction::with(|current| {
+    let failures = failure::count_earlier(commit_lsn);
+    transaction::with_current(|current| {
         *current = ApplyTransaction {
             commit_lsn,
             xid,
@@ -120,15 +123,15 @@ fn begin((commit_lsn, xid): (u64, u32)) {
     });
 }
 
-fn commit() {
-    guard::flush(true);
-    transaction::with(|current| {
+fn on_commit() {
+    guard::flush_batch(true);
+    transaction::with_current(|current| {
         current.step = Some(Step {
             action: "COMMIT",
             table: None,
         })
     });
-    late_commit::finish();
+    late_commit::finish_transaction();
 }
 
 /// Returns whether the message was a mark.
@@ -146,7 +149,7 @@ fn take_mark(message: &[u8]) -> bool {
     true
 }
 
-fn describe(mut reader: Reader) -> Option<()> {
+fn on_relation(mut reader: Reader) -> Option<()> {
     let ((_, number), table) = (reader.header()?, reader.table()?);
     // SAFETY: both names are terminated, and the result is copied.
     let name = unsafe {
@@ -172,10 +175,10 @@ fn take_row(mut reader: Reader) -> bool {
     };
     // Its queue commits in the middle of a transaction, unless it has begun that itself.
     if *table.schema == *c"pglogical" {
-        guard::flush(false);
+        guard::flush_batch(false);
         return false;
     }
-    transaction::open();
+    transaction::ensure_open();
     let mut read = || {
         reader
             .change(kind, &table)
@@ -183,7 +186,7 @@ fn take_row(mut reader: Reader) -> bool {
     };
     if *table.schema != *c"pgaa" {
         let RowChange { old, new } = read();
-        route::receive(Change {
+        route::receive_change(Change {
             table: name,
             oid: pg_sys::InvalidOid,
             is_message: false,
@@ -191,7 +194,7 @@ fn take_row(mut reader: Reader) -> bool {
             new,
         });
     } else if *table.name == *c"row_change" {
-        route::receive(unwrap_message(read().new.unwrap_or_default()));
+        route::receive_change(unwrap_message(read().new.unwrap_or_default()));
     } else {
         let is_schema_change = kind == b'I' && *table.name == *c"schema_change";
         precede_own_row(kind, name, is_schema_change.then(|| read().new).flatten());
@@ -205,7 +208,7 @@ pub fn unwrap_message(message: RowText) -> Change {
     let value = |name: &CStr| message.iter().find(|(it, _)| **it == *name)?.1.as_deref();
     // SAFETY: array_in() raises an error unless the text is an array, and returns a text[].
     let parse = |text: &CStr| unsafe {
-        decode(pg_sys::OidInputFunctionCall(
+        decode_row(pg_sys::OidInputFunctionCall(
             pg_sys::F_ARRAY_IN.into(),
             text.as_ptr().cast_mut(),
             pg_sys::TEXTOID,
@@ -231,13 +234,13 @@ pub fn unwrap_message(message: RowText) -> Change {
 
 /// Prepares for pglogical to apply a row of one of our own tables, whose trigger may change any other.
 fn precede_own_row(kind: u8, table: TableName, schema_change: Option<RowText>) {
-    guard::flush(false);
+    guard::flush_batch(false);
     let action = match kind {
         b'I' => "INSERT",
         b'U' => "UPDATE",
         _ => "DELETE",
     };
-    transaction::with(|current| {
+    transaction::with_current(|current| {
         current.step = Some(Step {
             action,
             table: Some(table.clone()),
@@ -254,11 +257,11 @@ fn precede_own_row(kind: u8, table: TableName, schema_change: Option<RowText>) {
                 .map_or_else(json::null, |it| json::text(it.as_bytes()))
         };
         let change = json::object(ordering.map(|(name, value)| (name.as_bytes(), text(value))));
-        transaction::with(|current| current.schema_change = Some(change));
-        late_commit::release();
+        transaction::with_current(|current| current.schema_change = Some(change));
+        late_commit::release_held();
         // Not its text, which may have a password.
         if let Some((_, Some(tag))) = row.iter().find(|(name, _)| **name == *c"tag") {
-            activity::report(format!("running {}", tag.to_string_lossy()));
+            activity::report_activity(format!("running {}", tag.to_string_lossy()));
         }
     }
     require_triggers(&table);
@@ -266,8 +269,8 @@ fn precede_own_row(kind: u8, table: TableName, schema_change: Option<RowText>) {
 
 /// Without its triggers a table of ours would store a message instead of applying it.
 fn require_triggers(table: &CStr) {
-    let oid = route::lock(table);
-    cached(&CHECKED, oid, || {
+    let oid = route::lock_target(table);
+    get_or_load(&CHECKED, oid, || {
         let function = find_own_function(c"require_objects", &[pg_sys::OIDOID])?;
         // SAFETY: the function takes an OID.
         unsafe { call_with(function, &[oid.into()]) };

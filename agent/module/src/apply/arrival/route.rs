@@ -6,8 +6,8 @@ use crate::apply::transaction::{self, Change};
 use crate::apply::{conflicts, guard};
 use crate::mesh::own_function::{call_with, find_own_function, own_function};
 use crate::mesh::{schema_version, worker};
-use crate::pg::{self, Call, text};
-use crate::rows::{decode, encode};
+use crate::pg::{self, Call, text_datum};
+use crate::rows::{decode_row, encode_row};
 use pgrx::pg_guard;
 use pgrx::pg_sys::{self, INT8OID, Oid, TEXTARRAYOID, TEXTOID, TIMESTAMPTZOID};
 use std::cell::RefCell;
@@ -47,33 +47,33 @@ pub fn set_provider_version(version: &[u8]) {
         stream.read_at = None;
         stream.routes.clear();
     });
-    transaction::with(|current| current.direct.clear());
+    transaction::with_current(|current| current.direct.clear());
 }
 
 /// Applies a change of a user's table, or holds it if its commit is late.
-pub fn receive(mut change: Change) {
-    let known = transaction::with(|current| {
+pub fn receive_change(mut change: Change) {
+    let known = transaction::with_current(|current| {
         current.step = Some(change.step());
         current.direct.get(&change.table).copied()
     });
     change.oid = match known {
         Some(oid) => oid,
         None if late_commit::is_late() => {
-            return late_commit::hold(route(&change.table).0.as_deref(), change);
+            return late_commit::hold_change(route_table(&change.table).0.as_deref(), change);
         }
-        None => match route(&change.table) {
-            (Some(steps), _) => return carry(&steps, change),
-            (None, oid) => transaction::with(|current| {
+        None => match route_table(&change.table) {
+            (Some(steps), _) => return convert_late_row(&steps, change),
+            (None, oid) => transaction::with_current(|current| {
                 *current.direct.entry(change.table.clone()).or_insert(oid)
             }),
         },
     };
-    guard::write(change);
+    guard::write_batched(change);
 }
 
-fn carry(steps: &CStr, change: Change) {
-    guard::flush(false);
-    let place = transaction::with(|current| {
+fn convert_late_row(steps: &CStr, change: Change) {
+    guard::flush_batch(false);
+    let index = transaction::with_current(|current| {
         current.step = Some(change.step());
         let count = current.carried.entry(change.table.clone()).or_default();
         *count += 1;
@@ -81,11 +81,11 @@ fn carry(steps: &CStr, change: Change) {
     });
     let types = [TEXTOID, TEXTARRAYOID, TEXTARRAYOID, TIMESTAMPTZOID, INT8OID];
     let arguments = [
-        text(steps),
-        encode(&change.old.unwrap_or_default()),
-        encode(&change.new.unwrap_or_default()),
+        text_datum(steps),
+        encode_row(&change.old.unwrap_or_default()),
+        encode_row(&change.new.unwrap_or_default()),
         worker::remote_commit().at.into(),
-        place.into(),
+        index.into(),
     ];
     // SAFETY: the arguments have these types.
     unsafe { call_with(own_function(c"carry_row", &types), &arguments) };
@@ -101,7 +101,7 @@ fn carry(steps: &CStr, change: Change) {
 pub unsafe extern "C-unwind" fn route_in_stream(call: Call) -> pg_sys::Datum {
     // SAFETY: the function is strict, and takes a text.
     let name = unsafe { pg::c_string(call.value(0)) };
-    call.result(route(name).0.map(|steps| text(&steps)))
+    call.result(route_table(name).0.map(|steps| text_datum(&steps)))
 }
 
 /// `pgaa.hold_truncate(name)`
@@ -115,7 +115,7 @@ pub unsafe extern "C-unwind" fn hold_truncate(call: Call) -> pg_sys::Datum {
     let name = unsafe { pg::c_string(call.value(0)) };
     let is_late = late_commit::is_late();
     if is_late {
-        receive(Change {
+        receive_change(Change {
             table: name.into(),
             oid: pg_sys::InvalidOid,
             is_message: false,
@@ -128,13 +128,13 @@ pub unsafe extern "C-unwind" fn hold_truncate(call: Call) -> pg_sys::Datum {
 
 /// Locks the target, and returns the steps of late rows and the target's OID. The worker may wait for a schema change then, which
 /// gives the rows another route.
-fn route(table: &CStr) -> (Option<Rc<CStr>>, Oid) {
+fn route_table(table: &CStr) -> (Option<Rc<CStr>>, Oid) {
     let direct = || Route {
         target: table.to_owned(),
         steps: None,
     };
     if STREAM.with_borrow(|stream| stream.provider_version.is_empty()) {
-        return (None, lock(table));
+        return (None, lock_target(table));
     }
     refresh_version();
     loop {
@@ -149,7 +149,7 @@ fn route(table: &CStr) -> (Option<Rc<CStr>>, Oid) {
             STREAM.with_borrow_mut(|stream| stream.routes.insert(table.to_owned(), found.clone()));
             found
         });
-        let oid = lock(&route.target);
+        let oid = lock_target(&route.target);
         if !refresh_version() {
             return (route.steps, oid);
         }
@@ -158,13 +158,14 @@ fn route(table: &CStr) -> (Option<Rc<CStr>>, Oid) {
 
 /// Returns whether this node's version has changed.
 fn refresh_version() -> bool {
-    let now = schema_version::invalidations();
+    let now = schema_version::invalidation_count();
     if STREAM.with_borrow_mut(|stream| stream.read_at.replace(now)) == Some(now) {
         return false;
     }
     // SAFETY: the transaction is open, and the snapshot is active.
-    let version =
-        pg::with_latest_snapshot(|| unsafe { schema_version::read(pg_sys::GetActiveSnapshot()) });
+    let version = pg::with_latest_snapshot(|| unsafe {
+        schema_version::read_version(pg_sys::GetActiveSnapshot())
+    });
     STREAM.with_borrow_mut(|stream| {
         let has_changed = stream.own_version != version;
         stream.routes.retain(|_, _| !has_changed);
@@ -177,8 +178,13 @@ fn look_up(table: &CStr) -> Option<Route> {
     let function = find_own_function(c"late_route", &[TEXTOID, TEXTOID])?;
     let version = STREAM.with_borrow(|stream| stream.provider_version.clone());
     // SAFETY: the function takes two texts, and returns a text[].
-    let (target, steps) =
-        unsafe { decode(call_with(function, &[text(table), text(&version)])?) }.pop()?;
+    let (target, steps) = unsafe {
+        decode_row(call_with(
+            function,
+            &[text_datum(table), text_datum(&version)],
+        )?)
+    }
+    .pop()?;
     Some(Route {
         target,
         steps: steps.map(Rc::from),
@@ -186,8 +192,8 @@ fn look_up(table: &CStr) -> Option<Route> {
 }
 
 /// Returns the invalid OID if no relation has this name.
-pub(super) fn lock(table: &CStr) -> Oid {
+pub(super) fn lock_target(table: &CStr) -> Oid {
     let flags = pg_sys::RVROption::RVR_MISSING_OK;
     // SAFETY: the name is a text.
-    unsafe { pg::lock_named(text(table), pg_sys::RowExclusiveLock, flags) }
+    unsafe { pg::lock_named(text_datum(table), pg_sys::RowExclusiveLock, flags) }
 }

@@ -20,17 +20,17 @@ const OLDER_ROW_BYTES_MAX: usize = 16 << 20;
 const REFUSED_ROW_BYTES_MAX: usize = 64 << 20;
 
 /// Of the row in the detail of a collision.
-const RIVAL_BYTES_MAX: usize = 200;
+const CONFLICTING_BYTES_MAX: usize = 200;
 
 const NOT_SHOWN: &[u8] = b"(not shown)";
 
 type Fields = Vec<(&'static str, Json)>;
 
 /// The transaction that is being applied, as its author knows it.
-fn author() -> Fields {
-    let marked = order::authorship().map(|it| (it.commit_lsn, it.xid));
-    let (lsn, xid) =
-        marked.unwrap_or_else(|| transaction::with(|current| (current.commit_lsn, current.xid)));
+fn author_fields() -> Fields {
+    let marked = order::current_authorship().map(|it| (it.commit_lsn, it.xid));
+    let (lsn, xid) = marked
+        .unwrap_or_else(|| transaction::with_current(|current| (current.commit_lsn, current.xid)));
     let commit = worker::remote_commit();
     vec![
         ("origin", json::plain(commit.origin)),
@@ -41,7 +41,7 @@ fn author() -> Fields {
 }
 
 /// A change that has met a row.
-pub struct Meeting<'a> {
+pub struct RowConflict<'a> {
     pub action: Action,
     pub verdict: Verdict,
     pub local: Row<'a>,
@@ -54,8 +54,8 @@ pub struct Meeting<'a> {
     pub collides: bool,
 }
 
-pub fn meeting(meeting: &Meeting<'_>) -> Json {
-    let Meeting { local, verdict, .. } = *meeting;
+pub fn for_conflict(meeting: &RowConflict<'_>) -> Json {
+    let RowConflict { local, verdict, .. } = *meeting;
     let shape = Shape::of(local.table());
     let here = local.values(&shape, ROW_BYTES_MAX, true);
     let there = meeting
@@ -65,8 +65,9 @@ pub fn meeting(meeting: &Meeting<'_>) -> Json {
     let skipped = (!verdict.applies && meeting.action == Action::Update)
         .then_some(worker::remote_commit().at);
     let rows = [Some(&here), there.as_ref()].into_iter().flatten();
-    let queued = rows.map(|row| suspect(&shape.quoted, key(&shape, row), skipped, None));
-    let mut fields = [names(&shape), author()].concat();
+    let queued =
+        rows.map(|row| queued_key_json(&shape.quoted, key_json(&shape, row), skipped, None));
+    let mut fields = [table_fields(&shape), author_fields()].concat();
     if verdict.is_queued {
         fields.push(("suspects", json::array(queued)));
     }
@@ -83,8 +84,8 @@ pub fn meeting(meeting: &Meeting<'_>) -> Json {
         true => "apply_remote",
         false => "keep_local",
     };
-    let sent = there.as_ref().map(|values| row(&shape, values));
-    fields.extend(identity(&shape, &here));
+    let sent = there.as_ref().map(|values| row_json(&shape, values));
+    fields.extend(identity_fields(&shape, &here));
     fields.extend([
         ("index", json::text(meeting.index.unwrap_or(&shape.index))),
         ("kind", json::text(kind)),
@@ -94,7 +95,7 @@ pub fn meeting(meeting: &Meeting<'_>) -> Json {
             verdict.concurrent.map_or_else(json::null, json::plain),
         ),
         ("local_xid", json::plain(local.raw_xmin())),
-        ("local_tuple", row(&shape, &here)),
+        ("local_tuple", row_json(&shape, &here)),
         (
             "remote_tuple",
             sent.unwrap_or_else(|| key_row(&shape, &here)),
@@ -112,12 +113,12 @@ pub fn meeting(meeting: &Meeting<'_>) -> Json {
 }
 
 /// A change that has found no row.
-pub fn missing(action: Action, remote: Row) -> Json {
+pub fn for_missing_row(action: Action, remote: Row) -> Json {
     let shape = Shape::of(remote.table());
     let values = remote.values(&shape, ROW_BYTES_MAX, false);
     let (kind, shown) = match action {
         Action::Delete => ("delete_missing", key_row(&shape, &values)),
-        Action::Insert | Action::Update => ("update_missing", row(&shape, &values)),
+        Action::Insert | Action::Update => ("update_missing", row_json(&shape, &values)),
     };
     let fields = vec![
         ("kind", json::text(kind)),
@@ -128,27 +129,40 @@ pub fn missing(action: Action, remote: Row) -> Json {
         ("remote_tuple", shown),
         (
             "suspects",
-            json::array([suspect(&shape.quoted, key(&shape, &values), None, None)]),
+            json::array([queued_key_json(
+                &shape.quoted,
+                key_json(&shape, &values),
+                None,
+                None,
+            )]),
         ),
     ];
-    json::object([names(&shape), author(), identity(&shape, &values), fields].concat())
+    json::object(
+        [
+            table_fields(&shape),
+            author_fields(),
+            identity_fields(&shape, &values),
+            fields,
+        ]
+        .concat(),
+    )
 }
 
 /// A change that was not written. Its texts may not fit the table, so they are not parsed.
-pub fn refused(change: &Change, shape: Option<&Shape>, reason: &Reason) -> Json {
+pub fn for_refused_row(change: &Change, shape: Option<&Shape>, reason: &Reason) -> Json {
     let values = |row: &Option<RowText>| Some(sent_values(shape?, row.as_ref()?));
     let (old, new) = (values(&change.old), values(&change.new));
-    let [old_key, new_key] = [&old, &new].map(|values| key(shape?, values.as_ref()?));
+    let [old_key, new_key] = [&old, &new].map(|values| key_json(shape?, values.as_ref()?));
     let (table, at) = (change.table.to_bytes(), Some(worker::remote_commit().at));
-    let mut suspects = Vec::new();
+    let mut candidates = Vec::new();
     if change.old.is_some() && (change.new.is_none() || old_key != new_key) {
-        suspects.push(suspect(table, old_key, at, at));
+        candidates.push(queued_key_json(table, old_key, at, at));
     }
-    suspects.extend(
+    candidates.extend(
         change
             .new
             .is_some()
-            .then(|| suspect(table, new_key, at, None)),
+            .then(|| queued_key_json(table, new_key, at, None)),
     );
     let mut fields = vec![
         ("quoted", json::text(table)),
@@ -157,7 +171,7 @@ pub fn refused(change: &Change, shape: Option<&Shape>, reason: &Reason) -> Json 
         ("sqlstate", json::text(reason.sqlstate())),
         ("message", json::text(&reason.message)),
         ("detail", json::text(&reason.detail)),
-        ("suspects", json::array(suspects)),
+        ("suspects", json::array(candidates)),
     ];
     fields.extend(
         change
@@ -179,17 +193,17 @@ pub fn refused(change: &Change, shape: Option<&Shape>, reason: &Reason) -> Json 
         shape
             .zip(new.or(old))
             .iter()
-            .flat_map(|(shape, values)| identity(shape, values)),
+            .flat_map(|(shape, values)| identity_fields(shape, values)),
     );
-    json::object([author(), fields].concat())
+    json::object([author_fields(), fields].concat())
 }
 
 /// The key's values in the places of the table's columns.
 fn sent_values(shape: &Shape, row: &RowText) -> Vec<Value> {
-    let value = |(place, column): (usize, &Column)| {
+    let value = |(index, column): (usize, &Column)| {
         let sent = row
             .iter()
-            .find(|(name, _)| shape.key.contains(&place) && name.as_bytes() == column.name);
+            .find(|(name, _)| shape.key.contains(&index) && name.as_bytes() == column.name);
         sent.and_then(|(_, text)| text.as_ref())
             .map_or(Value::Null, |text| Value::Text(text.as_bytes().to_vec()))
     };
@@ -215,12 +229,12 @@ fn sent_row(row: &RowText) -> Json {
 }
 
 /// The detail of a collision with this row.
-pub fn describe_rival(rival: Row) -> String {
-    let shape = Shape::of(rival.table());
-    let values = rival.values(&shape, RIVAL_BYTES_MAX, false);
+pub fn describe_conflicting(conflicting: Row) -> String {
+    let shape = Shape::of(conflicting.table());
+    let values = conflicting.values(&shape, CONFLICTING_BYTES_MAX, false);
     let texts: Vec<_> = values
         .iter()
-        .map(|value| shown(value).unwrap_or(b"null".to_vec()))
+        .map(|value| display_value(value).unwrap_or(b"null".to_vec()))
         .collect();
     format!(
         "The other row contains ({}).",
@@ -229,12 +243,12 @@ pub fn describe_rival(rival: Row) -> String {
 }
 
 /// Queues rows that have met no conflict.
-pub fn queued<'a>(rows: impl Iterator<Item = Row<'a>>) -> Json {
+pub fn for_queued_rows<'a>(rows: impl Iterator<Item = Row<'a>>) -> Json {
     let one = |row: Row| {
         let shape = Shape::of(row.table());
-        suspect(
+        queued_key_json(
             &shape.quoted,
-            key(&shape, &row.values(&shape, 0, false)),
+            key_json(&shape, &row.values(&shape, 0, false)),
             None,
             None,
         )
@@ -243,8 +257,8 @@ pub fn queued<'a>(rows: impl Iterator<Item = Row<'a>>) -> Json {
 }
 
 /// Counts updates whose authors had the rows.
-pub fn routine(shape: &Shape, [origin, local_origin]: [u16; 2], count: u64) -> Json {
-    let mut fields = names(shape);
+pub fn for_routine_updates(shape: &Shape, [origin, local_origin]: [u16; 2], count: u64) -> Json {
+    let mut fields = table_fields(shape);
     fields.extend([
         ("origin", json::plain(origin)),
         ("local_origin", json::plain(local_origin)),
@@ -256,7 +270,7 @@ pub fn routine(shape: &Shape, [origin, local_origin]: [u16; 2], count: u64) -> J
     json::object(fields)
 }
 
-fn names(shape: &Shape) -> Fields {
+fn table_fields(shape: &Shape) -> Fields {
     vec![
         ("schema", json::text(&shape.schema)),
         ("table", json::text(&shape.table)),
@@ -264,13 +278,13 @@ fn names(shape: &Shape) -> Fields {
 }
 
 /// The key for people, `id=5, part=x...`, and for the agent.
-fn identity(shape: &Shape, values: &[Value]) -> Fields {
-    let Some(key) = key(shape, values) else {
+fn identity_fields(shape: &Shape, values: &[Value]) -> Fields {
+    let Some(key) = key_json(shape, values) else {
         return Vec::new();
     };
-    let part = |place: &usize| {
-        let value = shown(&values[*place]).unwrap_or_default();
-        [shape.columns[*place].name.clone(), value].join(&b'=')
+    let part = |index: &usize| {
+        let value = display_value(&values[*index]).unwrap_or_default();
+        [shape.columns[*index].name.clone(), value].join(&b'=')
     };
     let parts: Vec<_> = shape.key.iter().map(part).collect();
     vec![
@@ -280,8 +294,8 @@ fn identity(shape: &Shape, values: &[Value]) -> Fields {
 }
 
 /// `None` unless the row has all values of a key.
-fn key(shape: &Shape, values: &[Value]) -> Option<Json> {
-    let part = |place: &usize| match values.get(*place)? {
+fn key_json(shape: &Shape, values: &[Value]) -> Option<Json> {
+    let part = |index: &usize| match values.get(*index)? {
         Value::Text(text) => Some(json::text(text)),
         Value::Null | Value::Unchanged | Value::TooLarge => None,
     };
@@ -291,7 +305,12 @@ fn key(shape: &Shape, values: &[Value]) -> Option<Json> {
 
 /// As `suspects_name.sql` takes it. Without a key it stands for the whole table. The times are those of a change that this
 /// node has not written, and of such a delete.
-fn suspect(table: &[u8], key: Option<Json>, skipped: Option<i64>, deleted: Option<i64>) -> Json {
+fn queued_key_json(
+    table: &[u8],
+    key: Option<Json>,
+    skipped: Option<i64>,
+    deleted: Option<i64>,
+) -> Json {
     json::object([
         ("table", json::text(table)),
         ("cut", json::plain(key.is_none())),
@@ -302,7 +321,7 @@ fn suspect(table: &[u8], key: Option<Json>, skipped: Option<i64>, deleted: Optio
     ])
 }
 
-fn shown(value: &Value) -> Option<Vec<u8>> {
+fn display_value(value: &Value) -> Option<Vec<u8>> {
     Some(match value {
         Value::Null => return None,
         Value::Text(text) => text.clone(),
@@ -311,25 +330,25 @@ fn shown(value: &Value) -> Option<Vec<u8>> {
     })
 }
 
-fn columns(shape: &Shape, values: &[Value], places: impl Iterator<Item = usize>) -> Json {
-    let value = |place: usize| shown(&values[place]).map_or_else(json::null, json::text);
-    json::object(places.map(|place| (&shape.columns[place].name, value(place))))
+fn columns_json(shape: &Shape, values: &[Value], indexes: impl Iterator<Item = usize>) -> Json {
+    let value = |index: usize| display_value(&values[index]).map_or_else(json::null, json::text);
+    json::object(indexes.map(|index| (&shape.columns[index].name, value(index))))
 }
 
-fn row(shape: &Shape, values: &[Value]) -> Json {
-    columns(shape, values, 0..values.len())
+fn row_json(shape: &Shape, values: &[Value]) -> Json {
+    columns_json(shape, values, 0..values.len())
 }
 
 fn key_row(shape: &Shape, values: &[Value]) -> Json {
-    columns(shape, values, shape.key.iter().copied())
+    columns_json(shape, values, shape.key.iter().copied())
 }
 
 /// All values that the author has sent; none if they are too large.
 fn older_row(shape: &Shape, row: Row) -> Json {
     let values = row.values(shape, OLDER_ROW_BYTES_MAX, false);
-    let sent = (0..values.len()).filter(|place| values[*place] != Value::Unchanged);
+    let sent = (0..values.len()).filter(|index| values[*index] != Value::Unchanged);
     match values.contains(&Value::TooLarge) {
         true => b"{}".to_vec(),
-        false => columns(shape, &values, sent),
+        false => columns_json(shape, &values, sent),
     }
 }

@@ -4,7 +4,7 @@
 
 mod entry;
 
-pub use entry::{Meeting, describe_rival};
+pub use entry::{RowConflict, describe_conflicting};
 
 use super::refusal::Reason;
 use super::transaction::{self, Change};
@@ -44,34 +44,34 @@ pub fn install() {
 }
 
 /// Records or queues a change that has met a row, as its verdict says.
-pub fn note(meeting: &Meeting<'_>) {
+pub fn note_conflict(meeting: &RowConflict<'_>) {
     if meeting.verdict.is_queued {
-        add(|| entry::meeting(meeting));
+        add_anomaly(|| entry::for_conflict(meeting));
     } else if meeting.verdict.is_recorded {
-        add_settled(|| entry::meeting(meeting));
+        add_settled(|| entry::for_conflict(meeting));
     }
 }
 
 /// Records a change that has found no row with its key.
 pub fn note_missing(action: Action, remote: Row) {
-    add(|| entry::missing(action, remote));
+    add_anomaly(|| entry::for_missing_row(action, remote));
 }
 
 /// Records and queues a change that was not written. `shape` is `None` if its table is missing.
 pub fn note_refused(change: &Change, shape: Option<&Shape>, reason: &Reason) {
-    add(|| entry::refused(change, shape, reason));
+    add_anomaly(|| entry::for_refused_row(change, shape, reason));
 }
 
 /// Queues rows for comparison.
-pub fn queue<'a>(rows: impl Iterator<Item = Row<'a>>) {
-    add(|| entry::queued(rows));
+pub fn queue_rows<'a>(rows: impl Iterator<Item = Row<'a>>) {
+    add_anomaly(|| entry::for_queued_rows(rows));
 }
 
 /// Adds an entry after which the nodes may differ.
-fn add(entry: impl FnOnce() -> Json) {
+fn add_anomaly(entry: impl FnOnce() -> Json) {
     if worker::applies_for_mesh() {
-        anomalies::note();
-        transaction::with(|current| current.has_anomaly = true);
+        anomalies::count_one();
+        transaction::with_current(|current| current.has_anomaly = true);
     }
     add_settled(entry);
 }
@@ -82,20 +82,20 @@ fn add_settled(entry: impl FnOnce() -> Json) {
         return;
     }
     let entry = with_own_memory(entry);
-    transaction::with(|current| {
+    transaction::with_current(|current| {
         current.record_bytes += entry.len();
         current.records.push(entry);
     });
 }
 
 /// How many entries wait.
-pub fn count() -> usize {
-    transaction::with(|current| current.records.len())
+pub fn pending_count() -> usize {
+    transaction::with_current(|current| current.records.len())
 }
 
 /// Drops all but the first `count` entries, after their changes were rolled back.
 pub fn forget_since(count: usize) {
-    transaction::with(|current| current.records.truncate(count));
+    transaction::with_current(|current| current.records.truncate(count));
 }
 
 /// Counts a routine update of a row from this origin.
@@ -113,8 +113,8 @@ pub fn count_routine(row: Row, origin: u16) {
 
 /// Limits the memory of a large transaction. Call it only as the worker's own role, and outside of subtransactions.
 pub fn store_if_many() {
-    if transaction::with(|current| current.record_bytes > BATCH_BYTES) {
-        store();
+    if transaction::with_current(|current| current.record_bytes > BATCH_BYTES) {
+        store_pending();
     }
 }
 
@@ -124,10 +124,10 @@ fn on_transaction(event: XactEvent::Type) {
     }
     if event == XactEvent::XACT_EVENT_PRE_COMMIT {
         store_routine();
-        store();
+        store_pending();
     } else if transaction::try_with(|current| Some(take(&mut current.has_anomaly))) == Some(true) {
         // The agent can read the entries only now.
-        anomalies::note();
+        anomalies::count_one();
     }
 }
 
@@ -148,22 +148,24 @@ fn store_routine() {
             })
             .counts
             .into_iter();
-        call(counts.map(|((_, origins), (shape, count))| entry::routine(&shape, origins, count)));
+        call_recorder(counts.map(|((_, origins), (shape, count))| {
+            entry::for_routine_updates(&shape, origins, count)
+        }));
     }
 }
 
-fn store() {
-    let records = transaction::with(|current| {
+fn store_pending() {
+    let records = transaction::with_current(|current| {
         current.record_bytes = 0;
         take(&mut current.records)
     });
     if !records.is_empty() {
-        call(records.into_iter());
+        call_recorder(records.into_iter());
     }
 }
 
 /// A database that isn't migrated yet has no such function. Its migration queues all tables.
-fn call(mut entries: impl Iterator<Item = Json>) {
+fn call_recorder(mut entries: impl Iterator<Item = Json>) {
     let Some(function) = find_own_function(c"record_conflicts", &[pg_sys::TEXTOID]) else {
         return;
     };

@@ -49,7 +49,7 @@ impl Bound {
     }
 
     /// A position that has to be stored, because no commit has covered it in time.
-    pub fn overdue(&self, now: i64) -> Option<u64> {
+    pub fn overdue_position(&self, now: i64) -> Option<u64> {
         (now.abs_diff(self.held_since?) >= HOLD_US_MAX).then_some(self.flushed)
     }
 }
@@ -69,10 +69,13 @@ mod tests {
             [5, 10, 20, 40]
         );
         assert_eq!(
-            [1_000_000, 2_000_000].map(|now| bound.overdue(now)),
+            [1_000_000, 2_000_000].map(|now| bound.overdue_position(now)),
             [None, Some(50)]
         );
         bound.raise(50);
-        assert_eq!((bound.confirm(50, 0), bound.overdue(9_000_000)), (50, None));
+        assert_eq!(
+            (bound.confirm(50, 0), bound.overdue_position(9_000_000)),
+            (50, None)
+        );
     }
 }

@@ -36,7 +36,7 @@ thread_local! {
 /// Call it once, before the worker's first message.
 pub fn install() {
     let origin = worker::remote_commit().origin;
-    let file = position_file::path(worker::subscription().unwrap_or(0), origin);
+    let file = position_file::path(worker::subscription_id().unwrap_or(0), origin);
     let bound = position_file::read(&file).map(|stored| {
         let mut bound = Bound::default();
         // SAFETY: the function takes its own locks. It flushes the origin's last commit.
@@ -52,7 +52,7 @@ pub fn install() {
 }
 
 /// Call it with each message of the provider that carries no change. Ends the worker at a gap.
-pub fn receive(message: &[u8]) {
+pub fn receive_control_message(message: &[u8]) {
     let checked = STREAM.with_borrow_mut(|stream| {
         stream.is_reply_requested |= matches!(message, [b'k', .., 1]);
         stream.is_awaited =
@@ -89,14 +89,14 @@ pub fn note_commit(origin: u16, position: u64) {
 }
 
 /// What to send in place of pglogical's feedback.
-pub fn limit(feedback: Feedback) -> Feedback {
+pub fn limit_feedback(feedback: Feedback) -> Feedback {
     STREAM.with_borrow_mut(|stream| stream.limit(feedback))
 }
 
 /// Feedback that is due although pglogical has nothing new to say.
-pub fn overdue() -> Option<Feedback> {
+pub fn overdue_feedback() -> Option<Feedback> {
     STREAM.with_borrow_mut(|stream| {
-        stream.bound.as_ref()?.overdue(pg::now())?;
+        stream.bound.as_ref()?.overdue_position(pg::now())?;
         Some(stream.limit(stream.feedback?))
     })
 }
@@ -113,7 +113,7 @@ impl Stream {
 
     fn limit(&mut self, mut feedback: Feedback) -> Feedback {
         if self.is_awaited || self.is_reply_requested {
-            progress::flush();
+            progress::flush_visible();
         }
         self.feedback = Some(feedback);
         let (now, flushed) = (
@@ -124,7 +124,8 @@ impl Stream {
             return feedback;
         };
         let confirmed = bound.confirm(flushed, now);
-        let is_due = std::mem::take(&mut self.is_reply_requested) || bound.overdue(now).is_some();
+        let is_due =
+            std::mem::take(&mut self.is_reply_requested) || bound.overdue_position(now).is_some();
         if confirmed < flushed && !(is_due && self.store(flushed)) {
             feedback[9..17].copy_from_slice(&confirmed.to_be_bytes());
         }

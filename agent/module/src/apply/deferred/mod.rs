@@ -32,32 +32,32 @@ pub fn install() {
 }
 
 /// PostgreSQL's own check is a trigger, which doesn't fire here.
-fn replicates() -> bool {
+fn is_replica_session() -> bool {
     // SAFETY: copies a setting.
     let role = unsafe { pg_sys::SessionReplicationRole };
     role == pg_sys::SESSION_REPLICATION_ROLE_REPLICA as c_int && scope::is_mesh_process()
 }
 
 /// Has this process note the new entries of the deferrable indexes of an open table.
-fn watch(table: &Relation) {
-    if !replicates() {
+fn watch_table(table: &Relation) {
+    if !is_replica_session() {
         return;
     }
-    for index in indexes(table).filter(|index| !index.index().indimmediate) {
+    for index in deferrable_indexes(table).filter(|index| !index.index().indimmediate) {
         // SAFETY: each entry of this process's cache has its own copy of the access method's functions.
-        unsafe { (*(*index.as_ptr()).rd_indam).aminsert = Some(insert) };
+        unsafe { (*(*index.as_ptr()).rd_indam).aminsert = Some(insert_hook) };
     }
 }
 
 /// The indexes stay locked, so nobody can rebuild them.
-fn indexes(table: &Relation) -> impl Iterator<Item = OpenRelation> {
+fn deferrable_indexes(table: &Relation) -> impl Iterator<Item = OpenRelation> {
     table
         .indexes()
         .map(|index| OpenRelation::index(index, LOCK).keep_lock())
 }
 
 /// Inserts as the access method does, but reports no possible violation: its check would be a trigger.
-unsafe extern "C-unwind" fn insert(
+unsafe extern "C-unwind" fn insert_hook(
     index: pg_sys::Relation,
     values: *mut pg_sys::Datum,
     nulls: *mut bool,
@@ -70,13 +70,13 @@ unsafe extern "C-unwind" fn insert(
     // SAFETY: both are open.
     let opened = [table, index].map(|relation| unsafe { Relation::from_ptr(relation) });
     // SAFETY: passes the call on unchanged. This frame owns nothing, so an error may jump over it.
-    let is_unique = original(opened[1]).is_some_and(|insert| unsafe {
+    let is_unique = original_insert(opened[1]).is_some_and(|insert| unsafe {
         insert(index, values, nulls, row, table, check, unchanged, info)
     });
     let [table, index] = opened;
     let is_doubtful = index.index().indisexclusion
         || check == IndexUniqueCheck::UNIQUE_CHECK_PARTIAL && !is_unique;
-    if !is_doubtful || !replicates() {
+    if !is_doubtful || !is_replica_session() {
         return is_unique;
     }
     // SAFETY: `info` is the statement's own.
@@ -93,7 +93,7 @@ unsafe extern "C-unwind" fn insert(
 }
 
 #[pg_guard]
-extern "C-unwind" fn original(index: &Relation) -> pg_sys::aminsert_function {
+extern "C-unwind" fn original_insert(index: &Relation) -> pg_sys::aminsert_function {
     // SAFETY: the handler of an open index allocates its answer.
     unsafe {
         let method = pg_sys::GetIndexAmRoutine((*index.as_ptr()).rd_amhandler);
@@ -111,7 +111,7 @@ fn on_transaction(event: pg_sys::XactEvent::Type) {
 }
 
 /// How many entries wait for their check.
-pub fn count() -> usize {
+pub fn pending_count() -> usize {
     PENDING.with_borrow(Vec::len)
 }
 
@@ -130,7 +130,7 @@ pub fn check_since(count: usize) {
             if let [Some(table), Some(index)] = &[entry.table, entry.index].map(open)
                 && entry.exists(table, index)
             {
-                recheck(table, &entry);
+                recheck_entry(table, &entry);
             }
         };
         // SAFETY: nothing is kept of the memory context.
@@ -149,7 +149,7 @@ impl Entry {
 }
 
 /// Calls the constraint's own trigger function. It skips a row that is gone, and waits for concurrent writers.
-fn recheck(table: &Relation, entry: &Entry) {
+fn recheck_entry(table: &Relation, entry: &Entry) {
     let mut slot = pg_sys::TupleTableSlot {
         tts_tid: entry.row,
         ..Default::default()

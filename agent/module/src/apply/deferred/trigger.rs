@@ -1,6 +1,6 @@
 //! The trigger through which the module sees writes to a table with a deferrable constraint.
 
-use super::watch;
+use super::watch_table;
 use crate::mesh::own_function::own_function;
 use crate::pg::{self, Call};
 use crate::rows::internal_trigger::{self, Definition};
@@ -11,10 +11,10 @@ const NAME: &CStr = c"!pgaa_defer";
 
 /// `pgaa.replace_defer_trigger(relation, replaced)`
 #[pg_guard]
-pub extern "C-unwind" fn replace(call: Call) -> pg_sys::Datum {
+pub extern "C-unwind" fn replace_defer_trigger(call: Call) -> pg_sys::Datum {
     pg::require_superuser();
     if let Some(trigger) = call.oid(1) {
-        internal_trigger::remove(trigger);
+        internal_trigger::drop_trigger(trigger);
     }
     if let Some(table) = call.oid(0) {
         Definition {
@@ -33,6 +33,6 @@ pub extern "C-unwind" fn replace(call: Call) -> pg_sys::Datum {
 #[pg_guard]
 pub extern "C-unwind" fn defer_checks(call: Call) -> pg_sys::Datum {
     let trigger = call.row_trigger();
-    watch(trigger.table);
+    watch_table(trigger.table);
     trigger.new.unwrap_or(trigger.row).tuple().into()
 }

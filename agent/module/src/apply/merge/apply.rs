@@ -1,25 +1,25 @@
 //! Merges another node's change into the row that it has found.
 
 use super::constraints;
-use crate::apply::conflicts::{self, Meeting};
+use crate::apply::conflicts::{self, RowConflict};
 use crate::apply::order::{self, Knowledge};
-use crate::apply::writer::store::{write, write_unchecked};
+use crate::apply::writer::store::{write_row, write_unchecked};
 use crate::apply::writer::verdict;
 use crate::mesh::rule::{Action, Age, Verdict};
 use crate::mesh::{anomalies, worker};
 use crate::pg::Row;
 use crate::rows::merge::Rules;
-use crate::rows::merge::amount::{amount, note_increment, sum_of, value};
+use crate::rows::merge::amount::{finite_amount, note_increment, sum_of, value_of_sum};
 use crate::rows::merge::state::{State, Version};
 use crate::rows::merge::store::Entry;
 use crate::rows::send::emit_change;
-use crate::rows::unique::Rival;
+use crate::rows::unique::ConflictingRow;
 use crate::rows::{Column, Table, Values, commits, value_in};
 use pgrx::AnyNumeric;
 use pgrx::pg_sys::Datum;
 
 /// The row that a merge would have stored, and the one that has its unique value. Nothing was written.
-pub type Collision<'a> = (Row<'a>, Rival<'a>);
+pub type Collision<'a> = (Row<'a>, ConflictingRow<'a>);
 
 /// The old and new values that a relay passes on.
 type Relayed<'a> = (Values<'a>, Values<'a>);
@@ -66,15 +66,17 @@ impl<'a> Merger<'a> {
         }
     }
 
-    /// Also writes into the WAL what a relay passes on. `find_rival` checks the new row before it is stored.
+    /// Also writes into the WAL what a relay passes on. `find_conflicting` checks the new row before it is stored.
     pub fn apply(
         mut self,
         change: Change<'_, 'a>,
-        find_rival: impl Fn(Row) -> Option<Rival<'a>>,
+        find_conflicting: impl Fn(Row) -> Option<ConflictingRow<'a>>,
     ) -> Result<(), Collision<'a>> {
         let (table, local) = (self.table, self.local);
-        let check = |row: Row<'a>| find_rival(row).map_or(Ok(()), |rival| Err((row, rival)));
-        let is_known = |insert: &Version| knowledge(*insert) != Knowledge::Unseen;
+        let check = |row: Row<'a>| {
+            find_conflicting(row).map_or(Ok(()), |conflicting| Err((row, conflicting)))
+        };
+        let is_known = |insert: &Version| author_knowledge(*insert) != Knowledge::Unseen;
         let knows_row = self.state.inserts.iter().any(is_known);
         let (action, sent, (relayed_old, mut relayed_new)) = match change {
             Change::Insert(new) => {
@@ -82,7 +84,7 @@ impl<'a> Merger<'a> {
                     .state
                     .inserts
                     .iter()
-                    .any(|insert| knowledge(*insert) != Knowledge::Seen);
+                    .any(|insert| author_knowledge(*insert) != Knowledge::Seen);
                 (Action::Insert, new, self.insert(new, is_concurrent))
             }
             // Its row was deleted, and this is another one with the same key.
@@ -122,7 +124,7 @@ impl<'a> Merger<'a> {
             let entry = Entry::of(table, rules, stored);
             self.state.inserts.extend(entry.load(stored).inserts);
             entry.remove();
-            write(table, Some(stored), None);
+            write_row(table, Some(stored), None);
         }
         let values = table.values(row);
         self.insert(&values, true);
@@ -154,7 +156,7 @@ impl<'a> Merger<'a> {
             !input.differs(merged, authors)
                 && (self.rules.is_key(input)
                     || self.rules.is_counter(input)
-                    || knowledge(self.state.version_of(input.number)) != Knowledge::Unseen)
+                    || author_knowledge(self.state.version_of(input.number)) != Knowledge::Unseen)
         };
         accepted.retain(|(column, _)| self.table.inputs_of(column).all(is_authors));
         accepted
@@ -171,7 +173,8 @@ impl<'a> Merger<'a> {
             .iter()
             .filter(|(column, _)| !rules.is_key(column) && !column.is_generated)
         {
-            match amount(column, given).filter(|_| is_concurrent && rules.is_counter(column)) {
+            match finite_amount(column, given).filter(|_| is_concurrent && rules.is_counter(column))
+            {
                 Some(increment) => self.add(column, increment),
                 None => _ = self.set(Action::Insert, column, given),
             }
@@ -192,7 +195,9 @@ impl<'a> Merger<'a> {
             let before = value_in(old, column).filter(|_| has_increments);
             if rules.is_key(column) {
                 relayed_old.push((column, given));
-            } else if let Some((from, to)) = amount(column, before).zip(amount(column, given)) {
+            } else if let Some((from, to)) =
+                finite_amount(column, before).zip(finite_amount(column, given))
+            {
                 // A numeric keeps the digits that its author gave it.
                 let is_plain = column.is_same(before, self.local.datum(column.number));
                 self.add(column, to - from);
@@ -212,7 +217,7 @@ impl<'a> Merger<'a> {
     fn delete(mut self, old: &Values<'a>) {
         self.state
             .inserts
-            .retain(|insert| knowledge(*insert) == Knowledge::Unseen);
+            .retain(|insert| author_knowledge(*insert) == Knowledge::Unseen);
         if self.state.inserts.is_empty() {
             return self.replace(old, None);
         }
@@ -220,10 +225,13 @@ impl<'a> Merger<'a> {
             .iter()
             .filter(|(column, _)| self.rules.is_counter(column))
         {
-            self.add(column, -amount(column, given).unwrap_or_else(|| 0.into()));
+            self.add(
+                column,
+                -finite_amount(column, given).unwrap_or_else(|| 0.into()),
+            );
         }
         emit_change(self.table, true, old, None);
-        conflicts::queue([self.local].into_iter());
+        conflicts::queue_rows([self.local].into_iter());
         let result = self.table.complete(&self.merged, Some(self.local));
         self.finish(Action::Delete, old, result);
     }
@@ -238,36 +246,36 @@ impl<'a> Merger<'a> {
         } = self;
         let remote = new.map(|new| table.complete(new, Some(local)));
         let action = remote.map_or(Action::Delete, |_| Action::Update);
-        let age = commits::age(local);
+        let age = commits::row_age(local);
         let verdict = Verdict {
             applies: true,
-            ..verdict::decide(action, age)
+            ..verdict::decide_for_current(action, age)
         };
         self.note_conflict(action, verdict, age, remote);
         if local.table().is_referenced() {
-            anomalies::note();
+            anomalies::count_one();
         }
         self.entry.remove();
         remote.inspect(|row| Entry::of(table, rules, *row).save(&State::new(Version::Own, true)));
         emit_change(table, true, old, new);
-        write(table, Some(local), remote);
+        write_row(table, Some(local), remote);
     }
 
     fn add(&mut self, column: &'a Column, increment: AnyNumeric) {
         note_increment(&mut self.state, column, increment.clone());
-        if let Some(present) = amount(column, self.local.datum(column.number)) {
+        if let Some(present) = finite_amount(column, self.local.datum(column.number)) {
             self.put_sum(column, present + increment);
         }
     }
 
     fn put_sum(&mut self, column: &'a Column, sum: AnyNumeric) {
-        let (sum, fits) = value(column, sum);
+        let (sum, fits) = value_of_sum(column, sum);
         self.merged.push((column, sum));
         self.overflows.extend((!fits).then_some(column));
     }
 
     fn note_conflict(&self, action: Action, verdict: Verdict, age: Age, remote: Option<Row>) {
-        conflicts::note(&Meeting {
+        conflicts::note_conflict(&RowConflict {
             action,
             verdict,
             local: self.local,
@@ -281,7 +289,7 @@ impl<'a> Merger<'a> {
     /// The later write of a column wins. Returns whether this one has.
     fn set(&mut self, action: Action, column: &'a Column, given: Option<Datum>) -> bool {
         let age = age_of(action, self.state.version_of(column.number));
-        let verdict = verdict::decide(action, age);
+        let verdict = verdict::decide_for_current(action, age);
         if (verdict.is_recorded || verdict.is_queued)
             && self.conflict.is_none_or(|(earlier, _)| earlier.applies)
         {
@@ -296,8 +304,8 @@ impl<'a> Merger<'a> {
             .state
             .added
             .remove(&column.number)
-            .filter(|added| knowledge(added.first) == Knowledge::Unseen);
-        match unseen.zip(amount(column, given)) {
+            .filter(|added| author_knowledge(added.first) == Knowledge::Unseen);
+        match unseen.zip(finite_amount(column, given)) {
             Some((added, given)) => {
                 self.put_sum(column, given + sum_of(&added));
                 self.state.added.insert(column.number, added);
@@ -316,7 +324,7 @@ impl<'a> Merger<'a> {
         }
         self.entry.save(&self.state);
         if let Some(stored) = write_unchecked(table, local, result) {
-            constraints::report(table, local, stored, &self.overflows);
+            constraints::report_violations(table, local, stored, &self.overflows);
         }
     }
 }
@@ -333,14 +341,14 @@ fn age_of(action: Action, version: Version) -> Age {
 }
 
 /// Had the author of the change applied this version? A rewrite of the table counts as no write.
-fn knowledge(version: Version) -> Knowledge {
+fn author_knowledge(version: Version) -> Knowledge {
     match version {
         Version::Own | Version::Settled => Knowledge::Seen,
-        Version::At(commit) => match order::knowledge(commit) {
+        Version::At(commit) => match order::author_knowledge(commit) {
             Knowledge::Unseen if commits::changed_schema(commit.at) => Knowledge::Unknown,
             knowledge => knowledge,
         },
-        Version::AtOrAncient(commit) => match order::knowledge(commit) {
+        Version::AtOrAncient(commit) => match order::author_knowledge(commit) {
             Knowledge::Seen => Knowledge::Seen,
             Knowledge::Unseen | Knowledge::Unknown => Knowledge::Unknown,
         },

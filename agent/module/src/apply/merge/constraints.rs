@@ -4,16 +4,16 @@ use crate::mesh::own_function::{call_with, own_function};
 use crate::mesh::rule::Age;
 use crate::mesh::scope::Identity;
 use crate::mesh::worker;
-use crate::pg::{self, Row, bytes, text};
-use crate::rows::{Column, Table, commits, encode};
+use crate::pg::{self, Row, copy_bytes, text_datum};
+use crate::rows::{Column, Table, commits, encode_row};
 use pgrx::pg_sys::{self, INT8OID, OIDOID, TEXTARRAYOID, TEXTOID};
 use std::ffi::CString;
 
 /// Call it as the table's owner. A constraint that the row has broken before isn't reported again.
-pub fn report(table: &Table, before: Row, after: Row, overflows: &[&Column]) {
-    let mut names = broken(table, after);
+pub fn report_violations(table: &Table, before: Row, after: Row, overflows: &[&Column]) {
+    let mut names = violated_checks(table, after);
     if !names.is_empty() {
-        let known = broken(table, before);
+        let known = violated_checks(table, before);
         names.retain(|name| !known.contains(name));
     }
     names.extend(
@@ -25,15 +25,15 @@ pub fn report(table: &Table, before: Row, after: Row, overflows: &[&Column]) {
         return;
     }
     // With the later of both commits, the two authors record one incident.
-    let at = match commits::age(before) {
+    let at = match commits::row_age(before) {
         Age::Exact(local) => local.at.max(worker::remote_commit().at),
         Age::NotAfter(_) | Age::Unknown => worker::remote_commit().at,
     };
     let names = CString::new(names.join(&b", "[..])).unwrap_or_default();
     let arguments = [
         table.oid().into(),
-        encode(&table.print(after)),
-        text(&names),
+        encode_row(&table.print(after)),
+        text_datum(&names),
         at.into(),
     ];
     let function = own_function(
@@ -45,10 +45,10 @@ pub fn report(table: &Table, before: Row, after: Row, overflows: &[&Column]) {
 }
 
 /// The names of the table's checks, and of those of its numeric columns' domains, that a row fails.
-fn broken(table: &Table, row: Row) -> Vec<Vec<u8>> {
+fn violated_checks(table: &Table, row: Row) -> Vec<Vec<u8>> {
     let is_domain = |column: &&Column| {
         column.declared_type != column.type_oid
-            && crate::rows::merge::amount::amount(column, row.datum(column.number)).is_some()
+            && crate::rows::merge::amount::finite_amount(column, row.datum(column.number)).is_some()
     };
     let domains: Vec<&Column> = table.columns().filter(is_domain).collect();
     let checks = table.relation.checks();
@@ -72,7 +72,7 @@ fn broken(table: &Table, row: Row) -> Vec<Vec<u8>> {
         let failed = checks
             .iter()
             .filter(|check| fails(pg_sys::stringToNode(check.ccbin)));
-        let mut names: Vec<_> = failed.map(|check| bytes(check.ccname)).collect();
+        let mut names: Vec<_> = failed.map(|check| copy_bytes(check.ccname)).collect();
         for column in domains {
             let domain: *mut pg_sys::DomainConstraintRef = pg_sys::MemoryContextAllocZero(
                 (*state).es_query_cxt,
@@ -87,12 +87,12 @@ fn broken(table: &Table, row: Row) -> Vec<Vec<u8>> {
             );
             (*context).domainValue_datum = row.datum(column.number).unwrap_or(0.into());
             (*context).domainValue_isNull = false;
-            let all = pg::cells((*domain).constraints)
+            let all = pg::list_cells((*domain).constraints)
                 .iter()
                 .map(|it| &*it.ptr_value.cast::<pg_sys::DomainConstraintState>());
             names.extend(
                 all.filter(|it| !it.check_expr.is_null() && fails(it.check_expr.cast()))
-                    .map(|it| bytes(it.name)),
+                    .map(|it| copy_bytes(it.name)),
             );
         }
         pg_sys::PopActiveSnapshot();

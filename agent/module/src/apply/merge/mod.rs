@@ -3,5 +3,5 @@
 mod apply;
 mod constraints;
 
-pub use crate::rows::merge::rules;
+pub use crate::rows::merge::rules_of;
 pub use apply::{Change, Merger};

@@ -18,17 +18,17 @@ thread_local! {
 pub fn borrow_origin(relayed: Relayed) -> bool {
     let mut is_ours = false;
     wait::until_applied_or(relayed.author, relayed.end, |origin: origins::Origin| {
-        if !lend(origin.number) {
+        if !lend_origin(origin.number) {
             return false;
         }
         BORROWED.set(Some((origin.number, worker::remote_commit().origin)));
-        is_ours = progress::committed(origin.number) < relayed.end;
+        is_ours = progress::committed_position(origin.number) < relayed.end;
         true
     });
     is_ours
 }
 
-fn lend(origin: u16) -> bool {
+fn lend_origin(origin: u16) -> bool {
     streams::with_all(|all| {
         all.iter_mut()
             .filter(|it| it.id.origin == origin)

@@ -7,7 +7,7 @@ use crate::apply::transaction;
 use crate::mesh::mark::{self, Receipt};
 use crate::mesh::own_function::call_own_function;
 use crate::mesh::termination;
-use crate::mesh::wal_message::log;
+use crate::mesh::wal_message::log_transactional;
 use crate::mesh::{origins, progress, scope, worker};
 use crate::pg;
 use crate::rows::backdated;
@@ -60,11 +60,11 @@ fn write_receipt(origin: u16) {
     };
     let receipt = Receipt {
         author: author.node,
-        previous: progress::committed(origin),
+        previous: progress::committed_position(origin),
         provenance: receive::with_mark(|mark| mark.provenance.clone()),
     };
     // The message also gives the transaction an ID, and so a commit record.
-    log(mark::RECEIPT, receipt.text());
+    log_transactional(mark::RECEIPT, receipt.text());
     if let Some(end) = receive::relayed_end() {
         // SAFETY: a variable of this process, which the commit record takes.
         unsafe { pg_sys::replorigin_session_origin_lsn = end };
@@ -73,7 +73,7 @@ fn write_receipt(origin: u16) {
     let position = unsafe { pg_sys::replorigin_session_origin_lsn };
     crate::apply::continuity::note_commit(origin, position);
     backdated::note_applied(worker::remote_commit(), position);
-    transaction::with(|current| current.committing = Some(origin));
+    transaction::with_current(|current| current.committing = Some(origin));
     progress::begin_commit(origin, receipt.previous);
 }
 
@@ -88,13 +88,13 @@ fn on_locks_released(is_commit: bool) {
         let end = unsafe { pg_sys::XactLastCommitEnd };
         progress::end_commit(origin, if is_commit { end } else { 0 });
     }
-    if let Some(provider) = receive::provider() {
+    if let Some(provider) = receive::current_provider() {
         // SAFETY: a variable of this process. pglogical's own transactions must not store it for another origin.
         unsafe { pg_sys::replorigin_session_origin_lsn = 0 };
         if let Some(mark) =
             transaction::try_with(|current| current.mark.take()).filter(|_| is_commit)
         {
-            progress::reach(provider, mark.reached);
+            progress::advance_to(provider, mark.reached);
         }
     }
 }

@@ -17,7 +17,7 @@ thread_local! {
     static PROVIDER: Cell<Option<u16>> = const { Cell::new(None) };
 }
 
-pub(super) fn provider() -> Option<u16> {
+pub(super) fn current_provider() -> Option<u16> {
     PROVIDER.get()
 }
 
@@ -26,14 +26,14 @@ pub(super) fn with_mark<T>(read: impl FnOnce(&Mark) -> Option<T>) -> Option<T> {
 }
 
 /// Had the author of the current transaction applied this row version? Needs a transaction.
-pub fn knowledge(version: Commit) -> Knowledge {
+pub fn author_knowledge(version: Commit) -> Knowledge {
     if version.origin == worker::remote_commit().origin {
         return Knowledge::Seen;
     }
     match seen_until(version.origin) {
         Some(until) if version.at <= until => {
             let position = seen_position(version.origin);
-            match backdated::follows(version, position.unwrap_or(0)) {
+            match backdated::follows_position(version, position.unwrap_or(0)) {
                 Some(false) => Knowledge::Seen,
                 Some(true) if position.is_some() => Knowledge::Unseen,
                 Some(true) | None => Knowledge::Unknown,
@@ -84,11 +84,11 @@ pub extern "C-unwind" fn applied_commit_us(_call: Call) -> pg_sys::Datum {
 #[pg_guard]
 pub extern "C-unwind" fn is_unseen(call: Call) -> pg_sys::Datum {
     let (at, origin) = (call.value(0).value() as i64, call.value(1).value() as u16);
-    (knowledge(Commit { at, origin }) == Knowledge::Unseen).into()
+    (author_knowledge(Commit { at, origin }) == Knowledge::Unseen).into()
 }
 
 /// The current transaction in its author's WAL, if its mark says that.
-pub fn authorship() -> Option<Authorship> {
+pub fn current_authorship() -> Option<Authorship> {
     with_mark(|mark| Some(mark.provenance.as_ref()?.authorship))
 }
 
@@ -115,9 +115,9 @@ pub fn receive_mark(mut mark: Mark, skipped: Option<&CStr>) {
     }
     let is_duplicate = match mark.relayed {
         Some(relayed) => !claim::borrow_origin(relayed),
-        None => mark.provenance.is_some() && progress::committed(provider) >= mark.reached,
+        None => mark.provenance.is_some() && progress::committed_position(provider) >= mark.reached,
     };
-    transaction::open();
+    transaction::ensure_open();
     if is_duplicate {
         (mark.provenance, mark.relayed) = (None, None);
     }
@@ -128,12 +128,14 @@ pub fn receive_mark(mut mark: Mark, skipped: Option<&CStr>) {
         // SAFETY: a variable of this process, which only pglogical reads here.
         unsafe { pg_sys::XactLastCommitEnd = progress::durable_at() };
     }
-    transaction::with(|current| (current.mark, current.is_duplicate) = (Some(mark), is_duplicate));
+    transaction::with_current(|current| {
+        (current.mark, current.is_duplicate) = (Some(mark), is_duplicate)
+    });
     // Only an earlier release sends these.
     if let Some(rows) = skipped.filter(|_| !is_duplicate) {
         let queue = own_function(c"queue_rows", &[pg_sys::TEXTOID]);
         // SAFETY: the function takes one text.
-        unsafe { call_with(queue, &[crate::pg::text(rows)]) };
+        unsafe { call_with(queue, &[crate::pg::text_datum(rows)]) };
         crate::pg::next_command();
     }
 }

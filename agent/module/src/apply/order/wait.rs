@@ -16,7 +16,7 @@ const CHECK_MS: i64 = 100;
 const LOST_AFTER: u32 = 20;
 
 /// The origin of a node, if this one has to get its transactions from elsewhere.
-fn awaitable(node: Node) -> Option<Origin> {
+fn awaitable_origin(node: Node) -> Option<Origin> {
     origins::by_node(node).filter(|origin| origin.number != 0 && !origin.is_waived)
 }
 
@@ -39,9 +39,9 @@ fn restart_if_lost(node: Node, position: u64) {
         stream.lost_cause = stream.requested.is_none().then_some((node, position));
         stream.lost_cause
     };
-    if streams::missing(node, position, false).is_some()
+    if streams::missing_origin(node, position, false).is_some()
         && connect::own_stream()
-            .and_then(|id| streams::with(id, report)?)
+            .and_then(|id| streams::with_stream(id, report)?)
             .is_some()
     {
         // SAFETY: no transaction is open.
@@ -52,34 +52,34 @@ fn restart_if_lost(node: Node, position: u64) {
 /// The same, but it also returns when `is_done` says so.
 pub fn until_applied_or(node: Node, position: u64, mut is_done: impl FnMut(Origin) -> bool) {
     let mut is_missing =
-        |origin: &Origin| progress::visible(origin.number) < position && !is_done(*origin);
-    let Some(mut origin) = awaitable(node).filter(&mut is_missing) else {
+        |origin: &Origin| progress::visible_position(origin.number) < position && !is_done(*origin);
+    let Some(mut origin) = awaitable_origin(node).filter(&mut is_missing) else {
         return;
     };
     progress::announce_wait(origin.number, position);
     // SAFETY: sets a variable of this process. The agent reads it as the start of the wait.
     unsafe { pg_sys::SetCurrentStatementStartTimestamp() };
     let mut is_reported = false;
-    deadlock::pause();
-    while !sleep(origin, position) {
+    deadlock::pause_timer();
+    while !sleep_until_visible(origin, position) {
         if !std::mem::replace(&mut is_reported, true) {
             let (high, low) = (position >> 32, position as u32);
-            activity::report(format!(
+            activity::report_activity(format!(
                 "waiting for pgaa_{node:08x} to reach {high:X}/{low:X}"
             ));
         }
-        origins::read();
-        match awaitable(node).filter(&mut is_missing) {
+        origins::read_origins();
+        match awaitable_origin(node).filter(&mut is_missing) {
             Some(current) => origin = current,
             None => break,
         }
     }
-    deadlock::watch();
-    activity::clear();
+    deadlock::start_timer();
+    activity::clear_activity();
 }
 
 /// Returns whether the position is visible.
-fn sleep(origin: Origin, position: u64) -> bool {
+fn sleep_until_visible(origin: Origin, position: u64) -> bool {
     if is_terminated() {
         // SAFETY: no transaction is open.
         unsafe { pg_sys::proc_exit(0) };

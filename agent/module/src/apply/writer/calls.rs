@@ -7,7 +7,7 @@ use crate::mesh::scope::Identity;
 use crate::pg::{self, Call, Row};
 use crate::rows::scan::{self, Access, find_and_lock};
 use crate::rows::search::History;
-use crate::rows::{RowText, Table, commits, decode, encode};
+use crate::rows::{RowText, Table, commits, decode_row, encode_row};
 use pgrx::{pg_guard, pg_sys};
 use std::ffi::CString;
 
@@ -21,7 +21,7 @@ unsafe fn write_arguments(call: Call, source: Source) -> Outcome {
         pgrx::error!("this function needs a table and a superuser");
     };
     // SAFETY: the caller passes these types.
-    let rows = [1, 2].map(|place| call.get(place).map(|row| unsafe { decode(row) }));
+    let rows = [1, 2].map(|index| call.get(index).map(|row| unsafe { decode_row(row) }));
     as_owner(oid, |table| {
         let [old, new] = rows.map(|row| Some(table.parse(&row?)));
         if !matches!(source, Source::Retried(_)) {
@@ -64,7 +64,7 @@ pub unsafe extern "C-unwind" fn write_late_row(call: Call) -> pg_sys::Datum {
         Outcome::Settled | Outcome::Replaced => Some(RowText::new()),
         Outcome::Collided(reason) => reason.raise(),
     };
-    call.result(rest.map(|rest| encode(&rest)))
+    call.result(rest.map(|rest| encode_row(&rest)))
 }
 
 /// `pgaa.move_row(relation, place, new_values)`
@@ -75,13 +75,14 @@ pub unsafe extern "C-unwind" fn write_late_row(call: Call) -> pg_sys::Datum {
 #[pg_guard]
 pub unsafe extern "C-unwind" fn move_row(call: Call) -> pg_sys::Datum {
     pg::require_superuser();
-    let relation = super::store::open((call.value(0).value() as u32).into(), c"a referring table");
+    let relation =
+        super::store::open_target((call.value(0).value() as u32).into(), c"a referring table");
     // SAFETY: the function is strict, and takes a tid and a text[]. The relation is a heap.
-    let (table, place, values) = unsafe {
-        let place = pgrx::itemptr::item_pointer_get_both(*call.value(1).cast_mut_ptr());
-        (Table::new(&relation), place, decode(call.value(2)))
+    let (table, tuple_id, values) = unsafe {
+        let tuple_id = pgrx::itemptr::item_pointer_get_both(*call.value(1).cast_mut_ptr());
+        (Table::new(&relation), tuple_id, decode_row(call.value(2)))
     };
-    if let Some(local) = scan::lock(&table, place) {
+    if let Some(local) = scan::lock_row(&table, tuple_id) {
         let owner = Identity::current().with_role(relation.class().relowner);
         owner.run(|| same_rows::move_row(&table, local, &table.parse_all(&values)));
     }
@@ -95,13 +96,13 @@ pub unsafe extern "C-unwind" fn move_row(call: Call) -> pg_sys::Datum {
 /// The arguments must have the types of the SQL declaration.
 #[pg_guard]
 pub unsafe extern "C-unwind" fn read_row(call: Call) -> pg_sys::Datum {
-    let [oid, wanted, locks] = [0, 1, 2].map(|place| call.value(place));
+    let [oid, wanted, locks] = [0, 1, 2].map(|index| call.value(index));
     pg::require_superuser();
     let found = as_owner((oid.value() as u32).into(), |table| {
         // SAFETY: the function is strict, and the argument is a text[].
-        let wanted = table.parse(&unsafe { decode(wanted) });
+        let wanted = table.parse(&unsafe { decode_row(wanted) });
         let key = Access::by_key(table, &wanted);
-        let with_age = |row: Row| (table.print(row), commits::age(row));
+        let with_age = |row: Row| (table.print(row), commits::row_age(row));
         match key {
             Some(key) if locks.value() == 0 => {
                 let mut found = None;
@@ -124,5 +125,5 @@ pub unsafe extern "C-unwind" fn read_row(call: Call) -> pg_sys::Datum {
         );
         row.push((CString::default(), CString::new(version).ok()));
     }
-    encode(&row)
+    encode_row(&row)
 }

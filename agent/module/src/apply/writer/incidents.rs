@@ -5,7 +5,7 @@ use crate::mesh::own_function::{call_with, own_function};
 use crate::mesh::rule::Age;
 use crate::mesh::worker;
 use crate::pg::Row;
-use crate::rows::{Table, commits, encode};
+use crate::rows::{Table, commits, encode_row};
 use pgrx::pg_sys::{INT8OID, OIDOID, TEXTARRAYOID};
 
 /// Every node that meets both rows records the same incident.
@@ -18,7 +18,7 @@ pub fn record_collision(table: &Table, local: Row, remote: Row, remote_wins: boo
     {
         return;
     }
-    let (lost, committed_at) = match commits::age(local) {
+    let (lost, committed_at) = match commits::row_age(local) {
         _ if !remote_wins => (remote, worker::remote_commit().at),
         Age::Exact(commit) => (local, commit.at),
         Age::NotAfter(_) | Age::Unknown => (local, 0),
@@ -30,7 +30,7 @@ pub fn record_collision(table: &Table, local: Row, remote: Row, remote_wins: boo
             function,
             &[
                 table.oid().into(),
-                encode(&table.print(lost)),
+                encode_row(&table.print(lost)),
                 committed_at.into(),
             ],
         )

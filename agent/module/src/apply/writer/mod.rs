@@ -16,9 +16,9 @@ use crate::pg::scratch::Scratch;
 use crate::pg::{self, Row};
 use crate::rows::cache::with_history;
 use crate::rows::scan::{Access, find_and_lock};
-use crate::rows::send::send;
+use crate::rows::send::send_change;
 use crate::rows::table::fits_partition;
-use crate::rows::unique::{Rival, find_rival};
+use crate::rows::unique::{ConflictingRow, find_conflicting};
 use crate::rows::{RowText, Table, Values, commits, executors, internal_trigger, shape};
 use pgrx::PgSqlErrorCode;
 
@@ -53,9 +53,9 @@ pub enum Outcome {
 /// Writes a change of the stream. The worker keeps its role, and `session/confine` runs users' functions as the table's owner.
 pub fn write_arrived(change: &Change) -> Outcome {
     let write = || {
-        let relation = store::open(change.oid, &change.table);
+        let relation = store::open_target(change.oid, &change.table);
         arrival::domains::skip_unvalidated_checks();
-        executors::keep(&relation);
+        executors::keep_open(&relation);
         // SAFETY: the relation is a heap, and all values are parsed by this table.
         let table = unsafe { Table::new(&relation) };
         let [old, new] = [&change.old, &change.new].map(|row| Some(table.parse_all(row.as_ref()?)));
@@ -125,49 +125,50 @@ impl<'a> Writer<'a> {
         if self.leaves_partition(row) {
             return Outcome::Moved(self.table.print(row));
         }
-        let rival = self
+        let conflicting = self
             .resolves_conflicts()
-            .then(|| find_rival(self.table, None, row));
-        let Some(rival) = rival
+            .then(|| find_conflicting(self.table, None, row));
+        let Some(conflicting) = conflicting
             .flatten()
-            .filter(|rival| rival.is_key || self.is_in_stream())
+            .filter(|conflicting| conflicting.is_key || self.is_in_stream())
         else {
             self.store(None, Some(row));
             return Outcome::Settled;
         };
-        if rival.merges_rows && !transaction::is_of_home() {
-            return same_rows::merge_rows(self.table, None, row, &rival);
+        if conflicting.merges_rows && !transaction::is_of_home() {
+            return same_rows::merge_rows(self.table, None, row, &conflicting);
         }
-        if rival.is_key
-            && let Some(outcome) = self.merge(rival.row, merge::Change::Insert(values))
+        if conflicting.is_key
+            && let Some(outcome) = self.merge(conflicting.row, merge::Change::Insert(values))
         {
             return outcome;
         }
-        if !rival.is_key && shape::key_index(self.table.relation).is_none() {
-            return self.displace(row, rival);
+        if !conflicting.is_key && shape::key_index(self.table.relation).is_none() {
+            return self.displace(row, conflicting);
         }
-        match verdict::allows(rival.row, Some(row), Some(&rival.index)) {
-            true => self.replace(rival.row, row),
-            false if rival.row.differs_in_key(row) => Outcome::Replaced,
+        match verdict::resolve_and_record(conflicting.row, Some(row), Some(&conflicting.index)) {
+            true => self.replace(conflicting.row, row),
+            false if conflicting.row.differs_in_key(row) => Outcome::Replaced,
             false => Outcome::Settled,
         }
     }
 
     /// Inserts into a table without a key, where the row check can't decide a collision: the older row is removed at once.
-    fn displace(&self, row: Row<'a>, first: Rival<'a>) -> Outcome {
-        let others = std::iter::from_fn(|| find_rival(self.table, None, row));
+    fn displace(&self, row: Row<'a>, first: ConflictingRow<'a>) -> Outcome {
+        let others = std::iter::from_fn(|| find_conflicting(self.table, None, row));
         let mut removed = None;
-        for rival in [first].into_iter().chain(others) {
+        for conflicting in [first].into_iter().chain(others) {
             // A replica trigger has kept it, so the insert fails.
-            if removed.replace(rival.row.place()) == Some(rival.row.place()) {
+            if removed.replace(conflicting.row.tuple_id()) == Some(conflicting.row.tuple_id()) {
                 break;
             }
-            let wins = verdict::allows(rival.row, Some(row), Some(&rival.index));
-            incidents::record_collision(self.table, rival.row, row, wins);
+            let wins =
+                verdict::resolve_and_record(conflicting.row, Some(row), Some(&conflicting.index));
+            incidents::record_collision(self.table, conflicting.row, row, wins);
             if !wins {
                 return Outcome::Settled;
             }
-            self.store(Some(rival.row), None);
+            self.store(Some(conflicting.row), None);
         }
         self.store(None, Some(row));
         Outcome::Settled
@@ -201,10 +202,10 @@ impl<'a> Writer<'a> {
         let is_partial = self.source == (Source::Stream { is_message: true })
             && old.len() < table.base_columns().count();
         if is_partial && !transaction::is_of_home() {
-            conflicts::queue([local].into_iter());
+            conflicts::queue_rows([local].into_iter());
         }
         let remote = new.map(|new| table.complete(new, Some(local)));
-        match (verdict::allows(local, remote, None), remote) {
+        match (verdict::resolve_and_record(local, remote, None), remote) {
             (true, Some(remote)) => return self.replace(local, remote),
             (true, None) => _ = self.store(Some(local), None),
             (false, _) => {}
@@ -227,7 +228,7 @@ impl<'a> Writer<'a> {
         };
         let is_older = |row: Row| {
             self.source == Source::Decided
-                || verdict::decide_for(Action::Delete, commits::age(row), commit).applies
+                || verdict::decide_for(Action::Delete, commits::row_age(row), commit).applies
         };
         let is_identified = !old.is_empty() || table.base_columns().next().is_none();
         let find = || with_history(table.oid(), |history| history.find(table, old, is_older));
@@ -246,14 +247,14 @@ impl<'a> Writer<'a> {
 
     /// `None` unless the table is merged. What the one writer has committed never is.
     fn merge(&self, local: Row<'a>, change: merge::Change<'_, 'a>) -> Option<Outcome> {
-        let rules = merge::rules(self.table.oid()).filter(|_| !transaction::is_of_home())?;
+        let rules = merge::rules_of(self.table.oid()).filter(|_| !transaction::is_of_home())?;
         if !self.is_in_stream() {
-            conflicts::queue([local].into_iter());
+            conflicts::queue_rows([local].into_iter());
         }
-        let merged =
-            Merger::new(self.table, &rules, local).apply(change, |row| self.rival_of(local, row));
+        let merged = Merger::new(self.table, &rules, local)
+            .apply(change, |row| self.conflicting_key_of(local, row));
         Some(merged.map_or_else(
-            |(row, rival)| self.collide(local, row, &rival),
+            |(row, conflicting)| self.collide(local, row, &conflicting),
             |()| Outcome::Settled,
         ))
     }
@@ -272,24 +273,29 @@ impl<'a> Writer<'a> {
             self.store(Some(local), None);
             return Some(Outcome::Moved(moved));
         }
-        Some(self.collide(local, remote, &self.rival_of(local, remote)?))
+        Some(self.collide(local, remote, &self.conflicting_key_of(local, remote)?))
     }
 
-    fn rival_of(&self, local: Row, remote: Row) -> Option<Rival<'a>> {
+    fn conflicting_key_of(&self, local: Row, remote: Row) -> Option<ConflictingRow<'a>> {
         self.is_in_stream()
-            .then(|| find_rival(self.table, Some(local), remote))?
+            .then(|| find_conflicting(self.table, Some(local), remote))?
     }
 
-    fn collide(&self, local: Row<'a>, remote: Row<'a>, rival: &Rival<'a>) -> Outcome {
-        if rival.merges_rows && !transaction::is_of_home() {
-            return same_rows::merge_rows(self.table, Some(local), remote, rival);
+    fn collide(
+        &self,
+        local: Row<'a>,
+        remote: Row<'a>,
+        conflicting: &ConflictingRow<'a>,
+    ) -> Outcome {
+        if conflicting.merges_rows && !transaction::is_of_home() {
+            return same_rows::merge_rows(self.table, Some(local), remote, conflicting);
         }
-        conflicts::queue([rival.row].into_iter());
-        let index = String::from_utf8_lossy(&rival.index);
+        conflicts::queue_rows([conflicting.row].into_iter());
+        let index = String::from_utf8_lossy(&conflicting.index);
         Outcome::Collided(Reason {
             code: PgSqlErrorCode::ERRCODE_UNIQUE_VIOLATION,
             message: format!("the new row conflicts with another one in index \"{index}\""),
-            detail: conflicts::describe_rival(rival.row),
+            detail: conflicts::describe_conflicting(conflicting.row),
             is_raised: false,
         })
     }
@@ -300,12 +306,12 @@ impl<'a> Writer<'a> {
         let sends = !matches!(self.source, Source::Retried(_))
             && internal_trigger::sends_changes(self.table.relation);
         if let Some(old) = old.filter(|_| sends) {
-            send(self.table, old, new);
+            send_change(self.table, old, new);
         }
         // Nodes that had the row before the schema change may have made something else of it.
         if matches!(self.source, Source::Late { .. } | Source::Repeated(_)) {
-            conflicts::queue(old.into_iter().chain(new));
+            conflicts::queue_rows(old.into_iter().chain(new));
         }
-        store::write(self.table, old, new)
+        store::write_row(self.table, old, new)
     }
 }

@@ -3,7 +3,7 @@
 //! Every node meets both rows and keeps the lower key, so all reach the same result without asking each other.
 
 use super::{Outcome, store, verdict};
-use crate::apply::conflicts::{self, Meeting};
+use crate::apply::conflicts::{self, RowConflict};
 use crate::apply::merge::{self, Merger};
 use crate::mesh::own_function::{call_with, own_function};
 use crate::mesh::rule::{Action, Verdict};
@@ -12,8 +12,8 @@ use crate::mesh::wal_message;
 use crate::pg::{self, OpenRelation, Row, RowLock};
 use crate::rows::same_rows::{self, Reference};
 use crate::rows::scan::Access;
-use crate::rows::unique::{Rival, find_rival};
-use crate::rows::{Column, RowText, Table, Values, commits, encode, shape, value_in};
+use crate::rows::unique::{ConflictingRow, find_conflicting};
+use crate::rows::{Column, RowText, Table, Values, commits, encode_row, shape, value_in};
 use pgrx::pg_sys::{self, OIDOID, Oid, TEXTARRAYOID};
 use std::ffi::CString;
 
@@ -25,13 +25,13 @@ pub fn merge_rows<'a>(
     table: &'a Table<'a>,
     local: Option<Row<'a>>,
     row: Row<'a>,
-    rival: &Rival<'a>,
+    conflicting: &ConflictingRow<'a>,
 ) -> Outcome {
-    let (kept, lost) = match rival.row.compare_key(row).is_lt() {
-        true => (rival.row, row),
-        false => (row, rival.row),
+    let (kept, lost) = match conflicting.row.compare_key(row).is_lt() {
+        true => (conflicting.row, row),
+        false => (row, conflicting.row),
     };
-    let (columns, rules) = (key_columns(table), merge::rules(table.oid()));
+    let (columns, rules) = (key_columns(table), merge::rules_of(table.oid()));
     let key: Values = columns
         .iter()
         .map(|column| (*column, kept.datum(column.number)))
@@ -44,13 +44,13 @@ pub fn merge_rows<'a>(
     };
     let (kept_key, lost_key) = (texts(kept), texts(lost));
     // A node that gets this transaction by relay merges the rows itself.
-    wal_message::unrelayed(|| {
-        conflicts::queue([kept, lost].into_iter());
+    wal_message::run_unrelayed(|| {
+        conflicts::queue_rows([kept, lost].into_iter());
         match &rules {
-            Some(rules) => Merger::new(table, rules, rival.row).absorb(row, local, &key),
-            None => keep_later(table, local, row, rival, &key),
+            Some(rules) => Merger::new(table, rules, conflicting.row).absorb(row, local, &key),
+            None => keep_later(table, local, row, conflicting, &key),
         }
-        if !rival.is_key {
+        if !conflicting.is_key {
             move_references(table, &lost_key, &kept_key);
         }
     });
@@ -58,33 +58,46 @@ pub fn merge_rows<'a>(
 }
 
 /// The later of both writes gives the other columns.
-fn keep_later(table: &Table, local: Option<Row>, row: Row, rival: &Rival, key: &Values<'_>) {
-    let age = commits::age(rival.row);
+fn keep_later(
+    table: &Table,
+    local: Option<Row>,
+    row: Row,
+    conflicting: &ConflictingRow,
+    key: &Values<'_>,
+) {
+    let age = commits::row_age(conflicting.row);
     let verdict = Verdict {
         is_recorded: true,
-        ..verdict::decide(Action::Insert, age)
+        ..verdict::decide_for_current(Action::Insert, age)
     };
-    conflicts::note(&Meeting {
+    conflicts::note_conflict(&RowConflict {
         action: Action::Insert,
         verdict,
-        local: rival.row,
+        local: conflicting.row,
         age,
         remote: Some(row),
-        index: Some(&rival.index),
+        index: Some(&conflicting.index),
         collides: true,
     });
-    let merged = table.complete(key, Some(if verdict.applies { row } else { rival.row }));
+    let merged = table.complete(
+        key,
+        Some(if verdict.applies {
+            row
+        } else {
+            conflicting.row
+        }),
+    );
     if local.is_some() {
-        store::write(table, local, None);
+        store::write_row(table, local, None);
     }
-    if verdict.applies || merged.differs_in_key(rival.row) {
-        store::write(table, Some(rival.row), Some(merged));
+    if verdict.applies || merged.differs_in_key(conflicting.row) {
+        store::write_row(table, Some(conflicting.row), Some(merged));
     }
 }
 
 /// The loser's key is gone by now, so those who were referring to it have committed.
 fn move_references(table: &Table, lost: &[CString], kept: &[CString]) {
-    let references = same_rows::references(table.oid());
+    let references = same_rows::merged_references(table.oid());
     let Some(own) = references
         .iter()
         .flat_map(|all| all.iter())
@@ -92,7 +105,7 @@ fn move_references(table: &Table, lost: &[CString], kept: &[CString]) {
     else {
         pgrx::error!("the key of a table with @merge(rows) is unknown");
     };
-    same_rows::remember(own.root, lost, kept);
+    same_rows::remember_merge(own.root, lost, kept);
     let pairs: RowText = lost
         .iter()
         .cloned()
@@ -100,7 +113,8 @@ fn move_references(table: &Table, lost: &[CString], kept: &[CString]) {
         .collect();
     let function = own_function(c"move_references", &[OIDOID, TEXTARRAYOID]);
     // SAFETY: the arguments have these types, and the function returns nothing.
-    Identity::outer().run(|| unsafe { call_with(function, &[own.root.into(), encode(&pairs)]) });
+    Identity::outer()
+        .run(|| unsafe { call_with(function, &[own.root.into(), encode_row(&pairs)]) });
     pg::next_command();
 }
 
@@ -108,17 +122,17 @@ fn move_references(table: &Table, lost: &[CString], kept: &[CString]) {
 pub fn move_row<'a>(table: &'a Table<'a>, local: Row<'a>, values: &Values<'a>) {
     let moved = table.complete(values, Some(local));
     if shape::key_index(table.relation).is_some() {
-        conflicts::queue([moved].into_iter());
+        conflicts::queue_rows([moved].into_iter());
     }
-    if let Some(rival) =
-        find_rival(table, Some(local), moved).filter(|it| it.is_key || it.merges_rows)
+    if let Some(conflicting) =
+        find_conflicting(table, Some(local), moved).filter(|it| it.is_key || it.merges_rows)
     {
-        merge_rows(table, Some(local), moved, &rival);
+        merge_rows(table, Some(local), moved, &conflicting);
         return;
     }
-    match merge::rules(table.oid()) {
+    match merge::rules_of(table.oid()) {
         Some(rules) => Merger::new(table, &rules, local).move_to(moved),
-        None => _ = store::write(table, Some(local), Some(moved)),
+        None => _ = store::write_row(table, Some(local), Some(moved)),
     }
 }
 
@@ -128,7 +142,7 @@ pub fn follow_merged_keys<'a>(
     old: &mut Option<Values<'a>>,
     new: &mut Option<Values<'a>>,
 ) {
-    let Some(references) = same_rows::references(table.oid()) else {
+    let Some(references) = same_rows::merged_references(table.oid()) else {
         return;
     };
     let mut is_changed = false;
@@ -159,7 +173,7 @@ pub fn follow_merged_keys<'a>(
         }
     }
     if is_changed {
-        conflicts::queue(
+        conflicts::queue_rows(
             new.iter()
                 .chain(old.iter())
                 .take(1)
@@ -175,7 +189,7 @@ fn present_key(reference: &Reference, mut key: Vec<CString>) -> Option<Vec<CStri
         if reference.leaves.iter().any(|leaf| lock_key(*leaf, &key)) {
             break;
         }
-        let Some(kept) = same_rows::survivor(reference.root, &key) else {
+        let Some(kept) = same_rows::survivor_key(reference.root, &key) else {
             break;
         };
         (key, is_merged) = (kept, true);
@@ -199,9 +213,9 @@ fn lock_key(table: Oid, key: &[CString]) -> bool {
     let Some(access) = Access::by_key(&table, &values) else {
         return false;
     };
-    while let Some(place) = access.clone().find(&table, |_| true) {
+    while let Some(tuple_id) = access.clone().find(&table, |_| true) {
         // SAFETY: it is a heap.
-        if unsafe { pg::lock_row(&relation, place, RowLock::KeyShare) }.is_some() {
+        if unsafe { pg::lock_row(&relation, tuple_id, RowLock::KeyShare) }.is_some() {
             return true;
         }
         pgrx::check_for_interrupts!();

@@ -10,9 +10,9 @@ use pgrx::pg_sys;
 use std::ffi::CStr;
 
 /// Inserts, updates or deletes. `old` must be locked. Returns the row that was stored.
-pub fn write<'a>(table: &Table<'a>, old: Option<Row>, new: Option<Row>) -> Option<Row<'a>> {
-    executors::with(table.relation, |executor| {
-        execute(table, executor, old, new)
+pub fn write_row<'a>(table: &Table<'a>, old: Option<Row>, new: Option<Row>) -> Option<Row<'a>> {
+    executors::with_executor(table.relation, |executor| {
+        execute_write(table, executor, old, new)
     })
 }
 
@@ -20,17 +20,17 @@ pub fn write<'a>(table: &Table<'a>, old: Option<Row>, new: Option<Row>) -> Optio
 pub fn write_unchecked<'a>(table: &Table<'a>, old: Row, new: Row) -> Option<Row<'a>> {
     let mut executor = Executor::new(table.relation);
     executor.skip_checks();
-    execute(table, &mut executor, Some(old), Some(new))
+    execute_write(table, &mut executor, Some(old), Some(new))
 }
 
-fn execute<'a>(
+fn execute_write<'a>(
     table: &Table<'a>,
     executor: &mut Executor<'a>,
     old: Option<Row>,
     new: Option<Row>,
 ) -> Option<Row<'a>> {
     if let Some(triggers) = executor.triggers() {
-        internal_trigger::hide(
+        internal_trigger::hide_triggers(
             triggers,
             &[internal_trigger::KEEP_NEWER, internal_trigger::SEND],
         );
@@ -39,9 +39,9 @@ fn execute<'a>(
         // The other columns keep their stored form, so a large value isn't written again.
         let (mut values, wanted, mut changed) = (old.datums(), new.datums(), Vec::new());
         for column in table.columns() {
-            let place = column.number as usize - 1;
-            if !column.is_same(values[place], wanted[place]) {
-                values[place] = wanted[place];
+            let index = column.number as usize - 1;
+            if !column.is_same(values[index], wanted[index]) {
+                values[index] = wanted[index];
                 changed.push(column.number);
             }
         }
@@ -57,7 +57,7 @@ fn execute<'a>(
 }
 
 /// Opens a table that can take replicated rows, and keeps it locked. `name` is only for errors.
-pub fn open(oid: pg_sys::Oid, name: &CStr) -> OpenRelation {
+pub fn open_target(oid: pg_sys::Oid, name: &CStr) -> OpenRelation {
     let relation =
         OpenRelation::if_exists(oid, pg_sys::RowExclusiveLock).map(OpenRelation::keep_lock);
     relation
@@ -73,7 +73,7 @@ pub fn open(oid: pg_sys::Oid, name: &CStr) -> OpenRelation {
 
 /// Opens a table and works on it as its owner, who can't become another role or leave a setting behind.
 pub fn as_owner<T>(oid: pg_sys::Oid, work: impl for<'a> FnOnce(&'a Table<'a>) -> T) -> T {
-    let relation = open(oid, c"the target of a replicated change");
+    let relation = open_target(oid, c"the target of a replicated change");
     let owner = Identity::current()
         .with_role(relation.class().relowner)
         .restricted();

@@ -1,6 +1,6 @@
 //! Decides between a replicated change and the row that it has found. `mesh/rule.rs` has the rule.
 
-use crate::apply::conflicts::{self, Meeting};
+use crate::apply::conflicts::{self, RowConflict};
 use crate::apply::order::{self, Knowledge};
 use crate::apply::transaction;
 use crate::mesh::rule::{self, Action, Age, Commit, Verdict};
@@ -17,26 +17,28 @@ pub extern "C-unwind" fn keep_newer(call: Call) -> pg_sys::Datum {
     // SAFETY: the function takes no argument, and returns an integer.
     let depth = unsafe { pgrx::direct_function_call::<i32>(pg_sys::pg_trigger_depth, &[]) };
     // Our functions change these tables too, from within other triggers and before the commit.
-    let arrives =
-        transaction::with(|current| current.step.as_ref().and_then(|step| step.table.clone()));
+    let arrives = transaction::with_current(|current| {
+        current.step.as_ref().and_then(|step| step.table.clone())
+    });
     let is_replicated = !trigger.is_internal
         && depth == Some(1)
         && arrives.is_some_and(|name| name.to_bytes().starts_with(b"pgaa."));
-    let applies = !is_replicated || decide(Action::Update, commits::age(trigger.row)).applies;
+    let applies =
+        !is_replicated || decide_for_current(Action::Update, commits::row_age(trigger.row)).applies;
     let result = applies.then(|| trigger.new.unwrap_or(trigger.row).tuple());
     result.unwrap_or(null_mut()).into()
 }
 
 /// Decides on a change of a row with a key, and records a conflict. A delete has no remote row. An insert has the
 /// index by which it has found the local one.
-pub fn allows(local: Row, remote: Option<Row>, index: Option<&[u8]>) -> bool {
+pub fn resolve_and_record(local: Row, remote: Option<Row>, index: Option<&[u8]>) -> bool {
     let age = age_against_remote(local);
     let action = match (remote, index) {
         (Some(_), Some(_)) => Action::Insert,
         (Some(_), None) => Action::Update,
         (None, _) => Action::Delete,
     };
-    let mut verdict = decide(action, age);
+    let mut verdict = decide_for_current(action, age);
     // Two rows collide on a unique value. Both are queued, and the row check decides between them.
     let mut collides = index.is_some() && remote.is_some_and(|remote| local.differs_in_key(remote));
     verdict.is_recorded |= collides;
@@ -48,7 +50,7 @@ pub fn allows(local: Row, remote: Option<Row>, index: Option<&[u8]>) -> bool {
     if local.table().is_referenced() && remote.is_none_or(|remote| local.differs_in_key(remote)) {
         local_writes::note_removal(local.table().oid());
     }
-    conflicts::note(&Meeting {
+    conflicts::note_conflict(&RowConflict {
         action,
         verdict,
         local,
@@ -70,12 +72,12 @@ pub fn allows(local: Row, remote: Option<Row>, index: Option<&[u8]>) -> bool {
 fn may_outlive(lost: Row, winner: Row) -> bool {
     // SAFETY: both are rows of the table, which the writer has found to be a heap.
     winner.has_external_values()
-        || unique::differs(&unsafe { Table::new(winner.table()) }, lost, winner)
+        || unique::may_differ(&unsafe { Table::new(winner.table()) }, lost, winner)
 }
 
 /// A row that vacuum has frozen since the remote commit keeps its age: this may be the last copy of a newer version.
 fn age_against_remote(local: Row) -> Age {
-    match commits::age(local) {
+    match commits::row_age(local) {
         Age::NotAfter(at) if at > worker::remote_commit().at => {
             commits::before_freeze(local).map_or(Age::NotAfter(at), Age::Exact)
         }
@@ -83,7 +85,7 @@ fn age_against_remote(local: Row) -> Age {
     }
 }
 
-pub fn decide(action: Action, age: Age) -> Verdict {
+pub fn decide_for_current(action: Action, age: Age) -> Verdict {
     decide_for(action, age, worker::remote_commit())
 }
 
@@ -92,7 +94,7 @@ pub fn decide_for(action: Action, age: Age, remote: Commit) -> Verdict {
     let is_current = worker::applies_for_mesh() && remote == worker::remote_commit();
     let was_seen = match age {
         Age::Exact(local) if local.origin == remote.origin => Some(true),
-        Age::Exact(local) if is_current => match order::knowledge(local) {
+        Age::Exact(local) if is_current => match order::author_knowledge(local) {
             Knowledge::Seen => Some(true),
             Knowledge::Unseen => Some(false),
             Knowledge::Unknown => None,
@@ -103,11 +105,12 @@ pub fn decide_for(action: Action, age: Age, remote: Commit) -> Verdict {
     let is_rewritten = was_seen != Some(true)
         && !rule::is_ancient(age, remote)
         && matches!(age, Age::Exact(commit) if commits::changed_schema(commit.at));
-    let mut verdict = rule::decide(action, age, was_seen.filter(|_| !is_rewritten), remote);
+    let mut verdict =
+        rule::resolve_conflict(action, age, was_seen.filter(|_| !is_rewritten), remote);
     verdict.applies |= is_rewritten;
     verdict.concurrent.take_if(|_| is_rewritten);
     if action == Action::Delete && was_seen != Some(true) && !rule::is_ancient(age, remote) {
-        anomalies::note();
+        anomalies::count_one();
     }
     verdict
 }

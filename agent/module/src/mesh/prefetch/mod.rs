@@ -70,7 +70,7 @@ pub fn install() {
 }
 
 /// How many prefetchers may run. They never take the place of an apply worker or a receiver, also not of the next node's.
-pub fn size() -> usize {
+pub fn pool_size() -> usize {
     // SAFETY: copies a setting.
     let processes = unsafe { pg_sys::max_worker_processes } as usize;
     let needed = 2 * (streams::with_all(|all| all.len()) + 1) + RESERVED_PROCESSES;
@@ -78,7 +78,7 @@ pub fn size() -> usize {
 }
 
 /// Queues a job, and wakes or starts a process for it.
-pub fn request(job: &[u8]) -> Option<Ticket> {
+pub fn enqueue_job(job: &[u8]) -> Option<Ticket> {
     let mut pool = POOL.exclusive();
     let ticket = pool.queue.push(job)?;
     let running = pool.members.iter().flatten().count();
@@ -93,8 +93,8 @@ pub fn request(job: &[u8]) -> Option<Ticket> {
     {
         pool.started_at_us = now_us();
         drop(pool);
-        if running < size() {
-            let database = pg::database().to_u32();
+        if running < pool_size() {
+            let database = pg::database_oid().to_u32();
             background_worker::start_once("pgaa prefetcher", "pgaa_prefetcher_main", database);
         }
     }
@@ -102,7 +102,7 @@ pub fn request(job: &[u8]) -> Option<Ticket> {
 }
 
 /// See [`Queue::withdraw`].
-pub fn withdraw(ticket: Ticket) -> bool {
+pub fn withdraw_job(ticket: Ticket) -> bool {
     POOL.exclusive().queue.withdraw(ticket)
 }
 
@@ -116,7 +116,7 @@ impl Membership {
         extern "C-unwind" fn release(_code: std::ffi::c_int, index: pg_sys::Datum) {
             POOL.exclusive().members[index.value()] = None;
         }
-        let (size, mut pool) = (size(), POOL.exclusive());
+        let (size, mut pool) = (pool_size(), POOL.exclusive());
         let index = pool.members[..size].iter().position(Option::is_none)?;
         // SAFETY: a background worker has a shared latch. The callback takes the index.
         unsafe {
@@ -131,7 +131,7 @@ impl Membership {
 
     /// Has the pool become too small for it?
     pub fn is_surplus(&self) -> bool {
-        self.0 >= size()
+        self.0 >= pool_size()
     }
 
     /// If there is no job, the next request sets this process's latch.

@@ -26,7 +26,7 @@ pub struct Cursor {
     sent: Dictionary,
 }
 
-fn damaged() -> Error {
+fn damaged_spool_error() -> Error {
     Error::new(
         ErrorKind::InvalidData,
         "a transaction is missing, or has a wrong checksum",
@@ -71,7 +71,10 @@ impl Cursor {
         if let Some(mut large) = self.large.take() {
             if large.frames.offset < large.bytes {
                 self.copy(
-                    &large.frames.next(large.bytes)?.ok_or_else(damaged)?,
+                    &large
+                        .frames
+                        .next(large.bytes)?
+                        .ok_or_else(damaged_spool_error)?,
                     output,
                 );
                 self.large = Some(large);
@@ -82,18 +85,18 @@ impl Cursor {
             return Ok(());
         }
         let frame = self.next_frame(spool)?;
-        let (Extent { end, .. }, rest) = Extent::split(&frame).ok_or_else(damaged)?;
+        let (Extent { end, .. }, rest) = Extent::split(&frame).ok_or_else(damaged_spool_error)?;
         if end <= self.position {
             return Ok(());
         }
-        let (head, tail) = Head::split(rest).ok_or_else(damaged)?;
+        let (head, tail) = Head::split(rest).ok_or_else(damaged_spool_error)?;
         self.undone = head.undone;
         self.copy(head.opening, output);
         if head.spilled_bytes == 0 {
             self.copy(tail, output);
             self.position = end;
         } else {
-            let frames = Frames::open(&spool.directory.large(end), Chain::new(0))?;
+            let frames = Frames::open(&spool.directory.large_path(end), Chain::new(0))?;
             self.large = Some(Large {
                 frames,
                 bytes: head.spilled_bytes,
@@ -105,16 +108,18 @@ impl Cursor {
     }
 
     fn next_frame(&mut self, spool: &Spool) -> Result<Vec<u8>> {
-        let segment = spool.segment_at(self.position).ok_or_else(damaged)?;
+        let segment = spool
+            .segment_at(self.position)
+            .ok_or_else(damaged_spool_error)?;
         let frames = match self.segment.take() {
             Some((base, frames)) if base == segment.base => frames,
             _ => Frames::open(
-                &spool.directory.segment(segment.base),
+                &spool.directory.segment_path(segment.base),
                 Chain::new(segment.base.end),
             )?,
         };
         let (_, frames) = self.segment.insert((segment.base, frames));
-        frames.next(segment.bytes)?.ok_or_else(damaged)
+        frames.next(segment.bytes)?.ok_or_else(damaged_spool_error)
     }
 
     /// Leaves out what was rolled back, and the descriptions that the worker has.
@@ -122,7 +127,7 @@ impl Cursor {
         while let Some((_, message)) = wire::split_message(&mut messages) {
             let is_wanted = match Subject::of(message) {
                 Subject::Description(table) => self.sent.note(table, message),
-                Subject::Row(_) | Subject::Other => !self.is_undone(wire::position(message)),
+                Subject::Row(_) | Subject::Other => !self.is_undone(wire::position_of(message)),
             };
             if is_wanted {
                 wire::push_copy_data(output, message);

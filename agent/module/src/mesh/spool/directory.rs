@@ -73,18 +73,18 @@ impl Directory {
         (self.sync)(file);
     }
 
-    pub(super) fn segment(&self, base: Extent) -> PathBuf {
+    pub(super) fn segment_path(&self, base: Extent) -> PathBuf {
         self.path
             .join(format!("{:016X}{:016X}.segment", base.end, base.commit))
     }
 
     /// The file of a transaction that has committed at `end`.
-    pub(super) fn large(&self, end: u64) -> PathBuf {
+    pub(super) fn large_path(&self, end: u64) -> PathBuf {
         self.path.join(format!("{end:016X}.large"))
     }
 
     /// The same before its commit.
-    pub(super) fn partial(&self, number: u64) -> PathBuf {
+    pub(super) fn partial_path(&self, number: u64) -> PathBuf {
         self.path.join(format!("{number:016X}.partial"))
     }
 
@@ -118,7 +118,7 @@ impl Directory {
     /// Removes the files of transactions that no frame commits, and returns the ends and sizes of the others.
     pub(super) fn keep_large_until(&self, end: u64) -> Result<VecDeque<(u64, u64)>> {
         for (number, _) in self.list(".partial")? {
-            fs::remove_file(self.partial(number as u64))?;
+            fs::remove_file(self.partial_path(number as u64))?;
         }
         let mut large: VecDeque<_> = self
             .list(".large")?
@@ -126,14 +126,14 @@ impl Directory {
             .map(|(end, bytes)| (end as u64, bytes))
             .collect();
         while let Some((uncommitted, _)) = large.pop_back_if(|it| it.0 > end) {
-            fs::remove_file(self.large(uncommitted))?;
+            fs::remove_file(self.large_path(uncommitted))?;
         }
         Ok(large)
     }
 
     /// Reads the last segment to its end. A process may have died before it flushed that.
     pub(super) fn recover(&self, last: &Segment) -> Result<(Extent, Frames)> {
-        let (path, mut extent) = (self.segment(last.base), last.base);
+        let (path, mut extent) = (self.segment_path(last.base), last.base);
         let mut frames = Frames::open(&path, Chain::new(last.base.end))?;
         while let Some((next, _)) = frames.next(last.bytes)?.as_deref().and_then(Extent::split) {
             extent = next;
@@ -162,11 +162,11 @@ impl Directory {
             .create(true)
             .truncate(false)
             .open(&spare)?;
-        self.rename(&spare, &self.segment(base)).map(|()| file)
+        self.rename(&spare, &self.segment_path(base)).map(|()| file)
     }
 
     pub(super) fn recycle(&self, base: Extent) -> Result<()> {
-        fs::rename(self.segment(base), self.path.join(SPARE))
+        fs::rename(self.segment_path(base), self.path.join(SPARE))
     }
 
     /// The new name is on disk afterwards. After an error the file has the old one.

@@ -66,7 +66,7 @@ impl Spool {
             large,
             file: File::options()
                 .write(true)
-                .open(directory.segment(last.base))?,
+                .open(directory.segment_path(last.base))?,
             directory,
             closed,
             last,
@@ -195,7 +195,7 @@ impl Spool {
         }
         while let Some((end, bytes)) = self.large.pop_front_if(|(end, _)| *end <= position) {
             self.large_bytes -= bytes;
-            self.garbage.push(self.directory.large(end));
+            self.garbage.push(self.directory.large_path(end));
         }
         if let Some(path) = self.garbage.pop() {
             let file = File::options().write(true).open(&path)?;

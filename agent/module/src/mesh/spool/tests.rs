@@ -13,7 +13,7 @@ impl Fixture {
     fn new(name: &str) -> Result<Fixture> {
         let path = std::env::temp_dir().join(format!("pgaa-spool-{}-{name}", std::process::id()));
         let (directory, mut tables) = (Directory::new(path, |_| ()), Dictionary::default());
-        tables.note(TABLE, &wire::data(&[b"R\0", &TABLE.to_be_bytes()]));
+        tables.note(TABLE, &wire::data_message(&[b"R\0", &TABLE.to_be_bytes()]));
         Ok(Fixture {
             spool: Spool::open(directory.clone(), 0)?,
             directory,
@@ -25,7 +25,7 @@ impl Fixture {
     fn rows(&self, positions: impl IntoIterator<Item = u64>) -> Result<Transaction> {
         let mut transaction = Transaction::default();
         for position in positions {
-            let mut row = wire::data(&[b"I\0", &TABLE.to_be_bytes(), &[7; 10_000]]);
+            let mut row = wire::data_message(&[b"I\0", &TABLE.to_be_bytes(), &[7; 10_000]]);
             row[1..9].copy_from_slice(&position.to_be_bytes());
             transaction.add(&row, &self.tables, &self.directory)?;
         }
@@ -56,7 +56,7 @@ impl Fixture {
             messages.next().map(Subject::of),
             Some(Subject::Description(TABLE))
         );
-        Ok(messages.map(wire::position).collect())
+        Ok(messages.map(wire::position_of).collect())
     }
 }
 
@@ -109,7 +109,7 @@ fn a_large_transaction_follows_those_that_passed_it_without_its_rollbacks() -> R
     );
     while it.spool.release(400)? {}
     assert_eq!(
-        fs::read_dir(it.directory.large(0).with_file_name(""))?.count(),
+        fs::read_dir(it.directory.large_path(0).with_file_name(""))?.count(),
         1
     );
     Ok(())

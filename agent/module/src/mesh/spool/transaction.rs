@@ -140,7 +140,7 @@ impl Transaction {
     fn write(&mut self, directory: &Directory) -> Result<()> {
         static NUMBER: AtomicU64 = AtomicU64::new(0);
         let spill = self.spill.get_or_insert_with(|| Spill {
-            path: directory.partial(NUMBER.fetch_add(1, Relaxed)),
+            path: directory.partial_path(NUMBER.fetch_add(1, Relaxed)),
             chain: Chain::new(0),
             bytes: 0,
         });
@@ -164,7 +164,7 @@ impl Transaction {
     pub(super) fn seal(&mut self, directory: &Directory, end: u64) -> Result<Vec<u8>> {
         if let Some(spill) = &self.spill {
             directory.sync(&File::open(&spill.path)?);
-            directory.rename(&spill.path, &directory.large(end))?;
+            directory.rename(&spill.path, &directory.large_path(end))?;
         }
         let sizes = [
             self.spilled_bytes(),

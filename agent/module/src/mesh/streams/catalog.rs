@@ -11,7 +11,7 @@ use pgrx::{pg_guard, pg_sys};
 use std::fs;
 
 /// Reads one stream of `pgaa.stream_sources()`.
-fn parse([numbers, name, dsn]: &[Option<Vec<u8>>; 3]) -> Option<(StreamId, Source)> {
+fn parse_source([numbers, name, dsn]: &[Option<Vec<u8>>; 3]) -> Option<(StreamId, Source)> {
     let numbers = str::from_utf8(numbers.as_ref()?)
         .ok()?
         .split_ascii_whitespace();
@@ -31,7 +31,7 @@ fn parse([numbers, name, dsn]: &[Option<Vec<u8>>; 3]) -> Option<(StreamId, Sourc
         relayed,
     ) = numbers.split_first_chunk()?;
     let id = StreamId {
-        database: pg::database().into(),
+        database: pg::database_oid().into(),
         subscription,
         origin: origin as u16,
         forwards_all: forwards_all != 0,
@@ -49,7 +49,7 @@ fn parse([numbers, name, dsn]: &[Option<Vec<u8>>; 3]) -> Option<(StreamId, Sourc
 }
 
 /// Each worker calls it when it starts, and the agent with each observation. Needs a transaction.
-pub fn refresh() {
+pub fn refresh_streams() {
     let Some(function) = find_own_function(c"stream_sources", &[]) else {
         return;
     };
@@ -60,18 +60,23 @@ pub fn refresh() {
     };
     // SAFETY: the function takes no argument, and returns a text[].
     let texts = pg::with_latest_snapshot(|| unsafe {
-        pg::texts(Some(pg_sys::OidFunctionCall0Coll(
+        pg::text_array_elements(Some(pg_sys::OidFunctionCall0Coll(
             function,
             pg_sys::InvalidOid,
         )))
     });
-    let sources: Vec<_> = texts.as_chunks().0.iter().filter_map(parse).collect();
+    let sources: Vec<_> = texts
+        .as_chunks()
+        .0
+        .iter()
+        .filter_map(parse_source)
+        .collect();
     let mut shared = STREAMS.exclusive();
     if shared.readings.1 > reading {
         return;
     }
     shared.readings.1 = reading;
-    let is_here = |stream: &&Stream| stream.id.database == pg::database().to_u32();
+    let is_here = |stream: &&Stream| stream.id.database == pg::database_oid().to_u32();
     let known = shared.all.get();
     if known
         .iter()
@@ -87,7 +92,7 @@ pub fn refresh() {
             .iter()
             .find(|it| it.id == *id)
             .copied()
-            .unwrap_or_else(|| recover(*id));
+            .unwrap_or_else(|| recover_stream(*id));
         let differs = (stream.source.dsn, stream.source.relayed) != (source.dsn, source.relayed);
         Stream {
             source: *source,
@@ -105,12 +110,12 @@ pub fn refresh() {
 }
 
 /// An election must know how far a spool goes, even if no receiver has opened it since the server started.
-fn recover(id: StreamId) -> Stream {
+fn recover_stream(id: StreamId) -> Stream {
     let stored = id
         .directory()
         .extent()
         .unwrap_or_else(|error| pgrx::error!("{} can't be read: {error}", id.path().display()));
-    progress::reach(id.origin, id.noted_position().unwrap_or(0));
+    progress::advance_to(id.origin, id.noted_position().unwrap_or(0));
     Stream {
         id,
         stored,
@@ -120,7 +125,7 @@ fn recover(id: StreamId) -> Stream {
 }
 
 fn remove_other_spools(sources: &[(StreamId, Source)]) {
-    let prefix = format!("{}-", pg::database().to_u32());
+    let prefix = format!("{}-", pg::database_oid().to_u32());
     for entry in fs::read_dir(SPOOLS).into_iter().flatten().flatten() {
         if entry.file_name().to_string_lossy().starts_with(&prefix)
             && !sources.iter().any(|(id, _)| id.path() == entry.path())
@@ -133,22 +138,24 @@ fn remove_other_spools(sources: &[(StreamId, Source)]) {
 
 /// `pgaa.receivers(refresh)`
 #[pg_guard]
-pub extern "C-unwind" fn receivers(call: Call) -> pg_sys::Datum {
+pub extern "C-unwind" fn list_receivers(call: Call) -> pg_sys::Datum {
     pg::require_superuser();
-    let is_here = |stream: &&Stream| stream.id.database == pg::database().to_u32();
+    let is_here = |stream: &&Stream| stream.id.database == pg::database_oid().to_u32();
     let read = || with_all(|all| all.iter().filter(is_here).copied().collect::<Vec<_>>());
     // SAFETY: reads shared memory.
     if (call.value(0).value() != 0 || read().is_empty()) && !unsafe { pg_sys::RecoveryInProgress() }
     {
-        refresh();
+        refresh_streams();
     }
     json::datum(&json::object(
-        read().iter().map(|it| (it.source.name.get(), describe(it))),
+        read()
+            .iter()
+            .map(|it| (it.source.name.get(), describe_stream(it))),
     ))
 }
 
 /// As the agent's `ReceiverRow`.
-fn describe(stream: &Stream) -> Json {
+fn describe_stream(stream: &Stream) -> Json {
     let name = |node: &Node| json::text(format!("pgaa_{node:08x}"));
     let age_ms = |since: u64| json::plain(now_us().saturating_sub(since) / 1000);
     let lacks =
@@ -178,7 +185,7 @@ fn describe(stream: &Stream) -> Json {
         ("received", json::plain(stream.stored.commit)),
         (
             "has_backlog",
-            json::plain(stream.stored.end > progress::visible(stream.id.origin)),
+            json::plain(stream.stored.end > progress::visible_position(stream.id.origin)),
         ),
         ("unread_bytes", json::plain(reception.unread_bytes)),
         ("is_full", json::plain(reception.is_full)),

@@ -64,7 +64,7 @@ impl StreamId {
     }
 
     pub fn directory(self) -> Directory {
-        Directory::new(self.path(), pg::disk::sync)
+        Directory::new(self.path(), pg::disk::sync_file)
     }
 
     /// The position that the worker has stored beyond its origin's. `None` before the stream's first start.
@@ -171,13 +171,13 @@ pub fn with_all<T>(work: impl FnOnce(&mut [Stream]) -> T) -> T {
 }
 
 /// The same for one stream, if it still exists.
-pub fn with<T>(id: StreamId, work: impl FnOnce(&mut Stream) -> T) -> Option<T> {
+pub fn with_stream<T>(id: StreamId, work: impl FnOnce(&mut Stream) -> T) -> Option<T> {
     with_all(|all| all.iter_mut().find(|it| it.id == id).map(work))
 }
 
 /// The origin of a node, if this one lacks its transactions up to `position`, and has to wait for them. With `on_disk`, only
 /// those count that a power cut would leave.
-pub fn missing(node: Node, position: u64, on_disk: bool) -> Option<u16> {
+pub fn missing_origin(node: Node, position: u64, on_disk: bool) -> Option<u16> {
     let origin = with_all(|all| {
         let stream = all
             .iter()
@@ -189,9 +189,9 @@ pub fn missing(node: Node, position: u64, on_disk: bool) -> Option<u16> {
         };
         (spooled < position).then_some(stream.id.origin)
     })?;
-    let is_applied = progress::visible(origin) >= position;
+    let is_applied = progress::visible_position(origin) >= position;
     if is_applied && on_disk {
-        progress::flush();
+        progress::flush_visible();
     }
     (!is_applied).then_some(origin)
 }
@@ -206,9 +206,12 @@ impl Source {
                     .map(|it| (it.id, it.stored))
             };
             let (id, stored) = with_all(find)?;
-            Some((*node, progress::committed(id.origin).max(stored.commit)))
+            Some((
+                *node,
+                progress::committed_position(id.origin).max(stored.commit),
+            ))
         };
-        let request = mark::request(self.relayed.get().iter().filter_map(position));
+        let request = mark::format_request(self.relayed.get().iter().filter_map(position));
         let spool = if is_receiver { " -c pgaa.spool=1" } else { "" };
         let options = format!("{spool} -c pgaa.stream={request}'");
         CString::new([self.dsn.get().strip_suffix(b"'")?, options.as_bytes()].concat()).ok()

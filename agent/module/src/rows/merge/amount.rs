@@ -6,7 +6,7 @@ use pgrx::pg_sys::{self, Datum};
 use pgrx::{AnyNumeric, FromDatum, IntoDatum};
 
 /// `None` for NULL, NaN and the infinities, whose differences mean nothing.
-pub fn amount(column: &Column, value: Option<Datum>) -> Option<AnyNumeric> {
+pub fn finite_amount(column: &Column, value: Option<Datum>) -> Option<AnyNumeric> {
     let value = value?;
     match column.type_oid {
         pg_sys::INT2OID => Some((value.value() as i16).into()),
@@ -20,7 +20,7 @@ pub fn amount(column: &Column, value: Option<Datum>) -> Option<AnyNumeric> {
 }
 
 /// The column's value for a sum, and whether that fits. An integer wraps around, which gives the same result in any order.
-pub fn value(column: &Column, sum: AnyNumeric) -> (Option<Datum>, bool) {
+pub fn value_of_sum(column: &Column, sum: AnyNumeric) -> (Option<Datum>, bool) {
     let text = sum.to_string();
     let whole = text.parse::<i128>().unwrap_or_default();
     let wrapped = match column.type_oid {

@@ -6,5 +6,5 @@ mod send;
 pub mod state;
 pub mod store;
 
-pub use rules::{Rules, rules};
-pub use send::parts;
+pub use rules::{Rules, rules_of};
+pub use send::record_parts;

@@ -3,7 +3,7 @@
 use crate::mesh::own_table::KeyedTable;
 use crate::pg::Row;
 use crate::rows::Column;
-use crate::rows::cache::{MERGE_RULES, cached};
+use crate::rows::cache::{MERGE_RULES, get_or_load};
 use pgrx::{FromDatum, pg_sys};
 use std::rc::Rc;
 
@@ -26,16 +26,16 @@ impl Rules {
 }
 
 /// `None` for a table that isn't merged.
-pub fn rules(table: pg_sys::Oid) -> Option<Rc<Rules>> {
-    cached(&MERGE_RULES, table, || {
+pub fn rules_of(table: pg_sys::Oid) -> Option<Rc<Rules>> {
+    get_or_load(&MERGE_RULES, table, || {
         let stored = KeyedTable::open(c"merge_rule", pg_sys::AccessShareLock)?;
-        read(stored.find(u32::from(table).into())?)
+        read_rules(stored.find(u32::from(table).into())?)
             .filter(|rules| !rules.key.is_empty())
             .map(Rc::new)
     })
 }
 
-fn read(row: Row) -> Option<Rules> {
+fn read_rules(row: Row) -> Option<Rules> {
     // SAFETY: both columns are of the type int2[].
     let numbers = |column| unsafe { Vec::<i16>::from_datum(row.datum(column)?, false) };
     Some(Rules {

@@ -1,7 +1,7 @@
 //! What a local update or delete of a merged table sends.
 
 use super::Rules;
-use super::amount::{amount, note_increment};
+use super::amount::{finite_amount, note_increment};
 use super::state::{State, Version};
 use super::store::Entry;
 use crate::pg::Row;
@@ -14,7 +14,12 @@ pub struct Parts<'a> {
 }
 
 /// Notes the change in the row's state. `None` for a delete and a change of the key, which send whole rows.
-pub fn parts<'a>(table: &'a Table, rules: &Rules, old: Row, new: Option<Row>) -> Option<Parts<'a>> {
+pub fn record_parts<'a>(
+    table: &'a Table,
+    rules: &Rules,
+    old: Row,
+    new: Option<Row>,
+) -> Option<Parts<'a>> {
     let entry = Entry::of(table, rules, old);
     let Some(new) = new else {
         entry.remove();
@@ -52,13 +57,14 @@ pub fn parts<'a>(table: &'a Table, rules: &Rules, old: Row, new: Option<Row>) ->
             || rules.is_counter(column)
                 && !is_changed
                 && is_input()
-                && amount(column, after).is_some()
+                && finite_amount(column, after).is_some()
         {
             parts.old.push((column, before));
         } else if !is_changed && (!writes_all || rules.is_counter(column)) {
             continue;
         } else if rules.is_counter(column)
-            && let Some((from, to)) = amount(column, before).zip(amount(column, after))
+            && let Some((from, to)) =
+                finite_amount(column, before).zip(finite_amount(column, after))
         {
             note_increment(&mut state, column, to - from);
             parts.old.push((column, before));

@@ -22,7 +22,7 @@ impl Entry {
         let Some(states) = KeyedTable::open(c"merge_state", pg_sys::RowExclusiveLock) else {
             pgrx::error!("pgaa.merge_state is missing");
         };
-        let hash = hash(table, rules, row);
+        let hash = hash_key(table, rules, row);
         Entry {
             stored: states.lock(hash).map(Row::tuple),
             states,
@@ -73,7 +73,7 @@ fn version_of(row: Row) -> Version {
     if row.is_own() {
         return Version::Own;
     }
-    match commits::age(row) {
+    match commits::row_age(row) {
         Age::Exact(commit) => Version::At(commit),
         Age::NotAfter(_) | Age::Unknown => {
             commits::last_with_xmin(row).map_or(Version::Settled, Version::AtOrAncient)
@@ -82,7 +82,7 @@ fn version_of(row: Row) -> Version {
 }
 
 /// Of the key's bytes, because its text depends on the session.
-fn hash(table: &Table, rules: &Rules, row: Row) -> i64 {
+fn hash_key(table: &Table, rules: &Rules, row: Row) -> i64 {
     let mut hasher = DefaultHasher::new();
     u32::from(table.oid()).hash(&mut hasher);
     for column in table.columns().filter(|column| rules.is_key(column)) {

@@ -19,7 +19,7 @@ use std::cell::Cell;
 use std::ffi::c_int;
 
 thread_local! {
-    /// The code that [`call`] stands in for. Nothing runs between the hook and that call.
+    /// The code that [`call_confined`] stands in for. Nothing runs between the hook and that call.
     static CALLED: Cell<pg_sys::PGFunction> = const { Cell::new(None) };
 }
 
@@ -41,9 +41,9 @@ pub extern "C-unwind" fn is_watched(function: pg_sys::Oid) -> bool {
 }
 
 /// The hook's end event comes after PostgreSQL has made a function's `SET` commands permanent. So this wraps the call.
-pub fn wrap(function: &mut pg_sys::FmgrInfo) {
+pub fn wrap_function(function: &mut pg_sys::FmgrInfo) {
     if is_wrapped(function.fn_oid) {
-        CALLED.set(function.fn_addr.replace(call));
+        CALLED.set(function.fn_addr.replace(call_confined));
     }
 }
 
@@ -69,14 +69,14 @@ struct Saved {
     is_replica_trigger: bool,
 }
 
-unsafe extern "C-unwind" fn call(info: pg_sys::FunctionCallInfo) -> pg_sys::Datum {
+unsafe extern "C-unwind" fn call_confined(info: pg_sys::FunctionCallInfo) -> pg_sys::Datum {
     // SAFETY: passes the call on unchanged. This frame owns nothing, so an error may jump over it.
     unsafe {
         let called = CALLED.get();
         (*(*info).flinfo).fn_addr = called;
-        let saved = enter(info);
+        let saved = enter_function(info);
         let result = called.map_or(pg_sys::Datum::null(), |called| called(info));
-        leave(saved);
+        leave_function(saved);
         result
     }
 }
@@ -85,7 +85,7 @@ unsafe extern "C-unwind" fn call(info: pg_sys::FunctionCallInfo) -> pg_sys::Datu
 ///
 /// The call must be in progress.
 #[pg_guard]
-unsafe extern "C-unwind" fn enter(info: pg_sys::FunctionCallInfo) -> Saved {
+unsafe extern "C-unwind" fn enter_function(info: pg_sys::FunctionCallInfo) -> Saved {
     // SAFETY: the call is in progress, and the kind of its context is checked.
     let (oid, fired_for) = unsafe {
         let trigger = (*info).context.cast::<pg_sys::TriggerData>();
@@ -101,11 +101,11 @@ unsafe extern "C-unwind" fn enter(info: pg_sys::FunctionCallInfo) -> Saved {
         Kind::Own => caller.within(Scope::Own),
         Kind::Vouched if pg::is_superuser(caller.role) => caller.within(Scope::Vouched),
         _ if is_trusted(caller) => caller.within(Scope::Application),
-        _ => confined(&function, caller, fired_for),
+        _ => confined_identity(&function, caller, fired_for),
     };
     let settings_level = match callee.scope() {
         Scope::Own | Scope::Vouched => 0,
-        _ => settings::enter(&function, callee.role, callee.role != caller.role),
+        _ => settings::enter_level(&function, callee.role, callee.role != caller.role),
     };
     let is_user_trigger = fired_for.is_some() && function.kind != Kind::Own;
     // SAFETY: it is the call of a trigger.
@@ -128,7 +128,7 @@ unsafe extern "C-unwind" fn enter(info: pg_sys::FunctionCallInfo) -> Saved {
 }
 
 #[pg_guard]
-extern "C-unwind" fn leave(saved: Saved) {
+extern "C-unwind" fn leave_function(saved: Saved) {
     if saved.is_replica_trigger {
         wal_message::leave_trigger();
     }
@@ -141,10 +141,14 @@ extern "C-unwind" fn leave(saved: Saved) {
 }
 
 /// `fired_for` is the owner of a trigger's table.
-fn confined(function: &Function, caller: Identity, fired_for: Option<pg_sys::Oid>) -> Identity {
+fn confined_identity(
+    function: &Function,
+    caller: Identity,
+    fired_for: Option<pg_sys::Oid>,
+) -> Identity {
     if function.sets_role {
         // PostgreSQL has already applied that clause, with a superuser's rights.
-        refuse(function, "it sets the role");
+        refuse_call(function, "it sets the role");
     }
     let keeps_role = function.is_security_definer || !pg::is_superuser(caller.role);
     let is_callable = fired_for.is_some() || function.is_granted_to(pg_sys::InvalidOid);
@@ -152,10 +156,10 @@ fn confined(function: &Function, caller: Identity, fired_for: Option<pg_sys::Oid
         return caller.confined_to(caller.role);
     }
     let Some(role) = role::for_call(function.owner, fired_for) else {
-        refuse(function, "tables of several owners are in use");
+        refuse_call(function, "tables of several owners are in use");
     };
     if !is_callable && !function.is_granted_to(role) {
-        refuse(function, "the table's owner may not execute it");
+        refuse_call(function, "the table's owner may not execute it");
     }
     match (keeps_role, pg::is_superuser(role)) {
         (_, true) => caller.within(Scope::Vouched),
@@ -164,7 +168,7 @@ fn confined(function: &Function, caller: Identity, fired_for: Option<pg_sys::Oid
     }
 }
 
-fn refuse(function: &Function, reason: &str) -> ! {
+fn refuse_call(function: &Function, reason: &str) -> ! {
     let message = format!("replication can't call {}: {reason}", function.name());
     ereport!(
         ERROR,

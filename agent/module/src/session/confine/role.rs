@@ -6,10 +6,10 @@ use pgrx::pg_sys::{self, Oid};
 
 /// `fired_for` is the owner of a trigger's table. `None` if every choice could give one role the rights of another.
 pub fn for_call(function_owner: Oid, fired_for: Option<Oid>) -> Option<Oid> {
-    let owners = fired_for.map_or_else(tables::owners, |owner| Owners::Open(vec![owner]));
+    let owners = fired_for.map_or_else(tables::table_owners, |owner| Owners::Open(vec![owner]));
     // SAFETY: a catalog lookup.
     let includes = |member, role| unsafe { pg_sys::is_member_of_role(member, role) };
-    let chosen = choose(function_owner, owners, pg::is_superuser, includes);
+    let chosen = choose_role(function_owner, owners, pg::is_superuser, includes);
     // SAFETY: copies a variable of this process.
     let session = unsafe { pg_sys::GetOuterUserId() };
     if pg::is_superuser(session) {
@@ -21,7 +21,7 @@ pub fn for_call(function_owner: Oid, fired_for: Option<Oid>) -> Option<Oid> {
 }
 
 /// The table's owner; for a superuser's table the function's. Of several, the one whose rights all others have.
-fn choose<Role: Copy>(
+fn choose_role<Role: Copy>(
     function_owner: Role,
     owners: Owners<Role>,
     is_superuser: impl Fn(Role) -> bool,
@@ -58,7 +58,7 @@ mod tests {
             ("root", Locked(vec!["a"]), Some("a")),
             ("b", Locked(vec!["a"]), None),
         ] {
-            let chosen = choose(function_owner, owners, |role| role == "root", includes);
+            let chosen = choose_role(function_owner, owners, |role| role == "root", includes);
             assert_eq!(chosen, expected);
         }
     }

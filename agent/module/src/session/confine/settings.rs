@@ -2,7 +2,7 @@
 
 use super::function::Function;
 use crate::mesh::worker;
-use crate::pg::{self, OpenRelation, Scan, bytes};
+use crate::pg::{self, OpenRelation, Scan, copy_bytes};
 use pgrx::pg_sys::{self, Oid};
 use std::cell::Cell;
 use std::ffi::{CString, c_int};
@@ -31,7 +31,12 @@ impl List {
     /// `array` must be a `text[]`.
     pub unsafe fn new(array: Option<pg_sys::Datum>) -> List {
         // SAFETY: the caller's promise.
-        List(unsafe { pg::texts(array) }.into_iter().flatten().collect())
+        List(
+            unsafe { pg::text_array_elements(array) }
+                .into_iter()
+                .flatten()
+                .collect(),
+        )
     }
 
     pub fn get(&self, name: &str) -> Option<&[u8]> {
@@ -45,10 +50,10 @@ pub fn install() {
 }
 
 /// Begins a level of settings for a call as `role`, and returns it.
-pub fn enter(function: &Function, role: Oid, changes_role: bool) -> c_int {
+pub fn enter_level(function: &Function, role: Oid, changes_role: bool) -> c_int {
     // SAFETY: the caller ends the level, or a rollback does.
     let level = unsafe { pg_sys::NewGUCNestLevel() };
-    let set = |name, value| pg::set(name, value, pg_sys::GucAction::GUC_ACTION_SAVE);
+    let set = |name, value| pg::set_parameter(name, value, pg_sys::GucAction::GUC_ACTION_SAVE);
     let is_pinned = PINNED_PATHS.contains(&current_path().as_slice());
     let needs_path =
         !function.sets_path && (changes_role || is_pinned || worker::applies_for_mesh());
@@ -63,7 +68,7 @@ pub fn enter(function: &Function, role: Oid, changes_role: bool) -> c_int {
 
 fn current_path() -> Vec<u8> {
     // SAFETY: the value of a setting.
-    unsafe { bytes(pg_sys::namespace_search_path) }
+    unsafe { copy_bytes(pg_sys::namespace_search_path) }
 }
 
 /// The function's schema stands in for a path that the application sets when it connects.
@@ -77,7 +82,7 @@ fn path_for(function: &Function, role: Oid) -> CString {
     // SAFETY: a catalog lookup, whose result is null or a string.
     let schema = unsafe {
         let name = pg_sys::get_namespace_name(function.schema);
-        (!name.is_null()).then(|| bytes(pg_sys::quote_identifier(name)))
+        (!name.is_null()).then(|| copy_bytes(pg_sys::quote_identifier(name)))
     };
     let mut parts = vec![
         configured.trim_ascii(),
@@ -92,7 +97,7 @@ fn path_for(function: &Function, role: Oid) -> CString {
 
 /// The search path with which a session of this role starts.
 fn configured_path(role: Oid) -> Vec<u8> {
-    let (any, here) = (pg_sys::InvalidOid, pg::database());
+    let (any, here) = (pg_sys::InvalidOid, pg::database_oid());
     let precedence = [(here, role), (any, role), (here, any), (any, any)];
     let catalog = OpenRelation::table(ROLE_SETTINGS.into(), pg_sys::AccessShareLock);
     let (mut scan, mut found) = (Scan::all(&catalog), Vec::new());

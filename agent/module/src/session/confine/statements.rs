@@ -26,12 +26,12 @@ thread_local! {
 
 /// How many statements of this process may have left code to run later: in a cursor, a prepared statement or a
 /// deferred trigger.
-pub fn lasting() -> u64 {
+pub fn lasting_count() -> u64 {
     LASTING.get()
 }
 
 #[pg_guard]
-pub extern "C-unwind" fn check(statement: Tree) {
+pub extern "C-unwind" fn check_statement(statement: Tree) {
     let tag = statement.tag();
     let lasts = matches!(tag, NodeTag::T_DeclareCursorStmt | NodeTag::T_PrepareStmt)
         || matches!(statement.node(), Node::SetConstraints(set) if set.deferred);

@@ -29,8 +29,8 @@ thread_local! {
     static LOCKED: Cell<(pg_sys::TimestampTz, Vec<Oid>)> = const { Cell::new((0, Vec::new())) };
 }
 
-pub fn owners() -> Owners<Oid> {
-    let uses = uses();
+pub fn table_owners() -> Owners<Oid> {
+    let uses = table_uses();
     let any_open = uses.iter().any(|table| table.is_open);
     let counted = uses.iter().filter(|table| table.is_open == any_open);
     let mut owners: Vec<Oid> = counted.map(|table| table.owner).collect();
@@ -41,8 +41,8 @@ pub fn owners() -> Owners<Oid> {
     }
 }
 
-fn uses() -> Vec<TableUse> {
-    let inspect_all = |tables: &[Oid]| tables.iter().copied().filter_map(inspect).collect();
+fn table_uses() -> Vec<TableUse> {
+    let inspect_all = |tables: &[Oid]| tables.iter().copied().filter_map(inspect_table).collect();
     // SAFETY: both read the state of this process.
     let (started, no_cursors) = unsafe {
         (
@@ -62,7 +62,7 @@ fn uses() -> Vec<TableUse> {
     uses
 }
 
-fn inspect(table: Oid) -> Option<TableUse> {
+fn inspect_table(table: Oid) -> Option<TableUse> {
     let relation = OpenRelation::cached(table)?;
     Some(TableUse {
         owner: relation.class().relowner,

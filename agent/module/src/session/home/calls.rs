@@ -1,7 +1,7 @@
 //! The functions through which agents use the lease. Their contracts are in `functions/home/lease.sql`.
 
 use super::lease::Phase;
-use super::{SHARED, now};
+use super::{SHARED, boot_time_ms};
 use crate::mesh::scope;
 use crate::pg::{self, Call};
 use pgrx::{IntoDatum, Uuid, pg_getarg, pg_guard, pg_sys};
@@ -19,16 +19,16 @@ fn require_agent() {
     }
 }
 
-fn number(call: Call, place: usize) -> u64 {
-    let given = call.get(place).map_or(0, |it| it.value() as i64);
+fn number_argument(call: Call, index: usize) -> u64 {
+    let given = call.get(index).map_or(0, |it| it.value() as i64);
     given.max(0).unsigned_abs()
 }
 
-fn voter(uuid: Uuid) -> u128 {
+fn voter_id(uuid: Uuid) -> u128 {
     u128::from_be_bytes(*uuid.as_bytes())
 }
 
-fn numbers(values: [u64; 3]) -> pg_sys::Datum {
+fn numbers_datum(values: [u64; 3]) -> pg_sys::Datum {
     let values = values.map(u64::cast_signed).to_vec();
     values.into_datum().unwrap_or(pg_sys::Datum::null())
 }
@@ -48,7 +48,7 @@ pub unsafe extern "C-unwind" fn describe_home(call: Call) -> pg_sys::Datum {
             pg_getarg::<String>(call.as_ptr(), 1),
         )
     };
-    let voters: Vec<u128> = voters.into_iter().flatten().map(voter).collect();
+    let voters: Vec<u128> = voters.into_iter().flatten().map(voter_id).collect();
     let mut shared = SHARED.exclusive();
     shared.lease.set_voters(&voters);
     shared.home.fill(0);
@@ -63,13 +63,13 @@ pub unsafe extern "C-unwind" fn describe_home(call: Call) -> pg_sys::Datum {
 #[pg_guard]
 pub extern "C-unwind" fn enter_home_phase(call: Call) -> pg_sys::Datum {
     require_agent();
-    let (term, length) = (number(call, 0), number(call, 2));
+    let (term, length) = (number_argument(call, 0), number_argument(call, 2));
     let phases = [Phase::Closed, Phase::Prepared, Phase::Open, Phase::Draining];
     let phase = phases
         .into_iter()
-        .find(|phase| *phase as u64 == number(call, 1));
+        .find(|phase| *phase as u64 == number_argument(call, 1));
     let mut shared = SHARED.exclusive();
-    let (lease, now) = (&mut shared.lease, now());
+    let (lease, now) = (&mut shared.lease, boot_time_ms());
     if let Some(phase) = phase {
         lease.enter(term, phase, now.saturating_add(length), now);
     }
@@ -79,7 +79,7 @@ pub extern "C-unwind" fn enter_home_phase(call: Call) -> pg_sys::Datum {
         lease.has_majority(now).into(),
     ];
     drop(shared);
-    numbers(state)
+    numbers_datum(state)
 }
 
 /// `pgaa.renew_home(term, voter, length_ms)`
@@ -90,11 +90,11 @@ pub extern "C-unwind" fn enter_home_phase(call: Call) -> pg_sys::Datum {
 #[pg_guard]
 pub unsafe extern "C-unwind" fn renew_home(call: Call) -> pg_sys::Datum {
     require_agent();
-    let (term, length) = (number(call, 0), number(call, 2));
+    let (term, length) = (number_argument(call, 0), number_argument(call, 2));
     // SAFETY: the argument is a UUID.
     let caller = unsafe { pg_getarg::<Uuid>(call.as_ptr(), 1) };
     let mut shared = SHARED.exclusive();
-    let (lease, now) = (&mut shared.lease, now());
+    let (lease, now) = (&mut shared.lease, boot_time_ms());
     let phase = match lease.term() == term {
         true => lease.phase(now),
         false => Phase::Closed,
@@ -103,7 +103,7 @@ pub unsafe extern "C-unwind" fn renew_home(call: Call) -> pg_sys::Datum {
     let before = ANSWERED.replace(is_live.then_some((term, now)));
     let granted = before.filter(|(of, _)| is_live && *of == term).zip(caller);
     if let Some(((_, from), caller)) = granted {
-        lease.grant(voter(caller), from, length);
+        lease.grant(voter_id(caller), from, length);
     }
     let state = [
         phase as u64,
@@ -111,14 +111,14 @@ pub unsafe extern "C-unwind" fn renew_home(call: Call) -> pg_sys::Datum {
         granted.is_some().into(),
     ];
     drop(shared);
-    numbers(state)
+    numbers_datum(state)
 }
 
 /// `pgaa.allow_jobs(length_ms)`
 #[pg_guard]
 pub extern "C-unwind" fn allow_jobs(call: Call) -> pg_sys::Datum {
     require_agent();
-    let until = now().saturating_add(number(call, 0));
+    let until = boot_time_ms().saturating_add(number_argument(call, 0));
     SHARED.exclusive().jobs_until = until;
     pg_sys::Datum::null()
 }

@@ -14,12 +14,12 @@ use pgrx::{PgSqlErrorCode, ereport, pg_guard, pg_sys};
 pub unsafe extern "C-unwind" fn check_query(query: *const pg_sys::QueryDesc) {
     // SAFETY: the caller's promise. The plan's list holds OIDs.
     unsafe {
-        let mut relations = pg::oids((*(*query).plannedstmt).relationOids).peekable();
+        let mut relations = pg::list_oids((*(*query).plannedstmt).relationOids).peekable();
         if relations.peek().is_some()
             && is_away()
             && relations.any(|oid| oid.to_u32() >= pg_sys::FirstNormalObjectId)
         {
-            check((*query).snapshot);
+            check_snapshot((*query).snapshot);
         }
     }
 }
@@ -27,7 +27,7 @@ pub unsafe extern "C-unwind" fn check_query(query: *const pg_sys::QueryDesc) {
 /// # Safety
 ///
 /// The snapshot must be active or registered.
-pub(super) unsafe fn check(snapshot: pg_sys::Snapshot) {
+pub(super) unsafe fn check_snapshot(snapshot: pg_sys::Snapshot) {
     let oid = pg::relation_oid(worker::own_schema(), c"displaced_commit");
     if snapshot.is_null() || pg::relation_kind(oid) != pg_sys::RELKIND_RELATION {
         return;

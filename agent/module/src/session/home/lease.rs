@@ -66,7 +66,7 @@ impl Lease {
     }
 
     /// The term in which a transaction that begins now may write.
-    pub fn admits(&self, now: u64) -> Option<u64> {
+    pub fn writable_term(&self, now: u64) -> Option<u64> {
         (self.phase(now) == Phase::Open && self.has_majority(now)).then_some(self.term)
     }
 
@@ -154,11 +154,11 @@ mod tests {
             let mut lease = open(&voters);
             lease.grant(99, 0, 50);
             for voter in 1..=needed {
-                assert_eq!(lease.admits(10), None, "{voter} of {others}");
+                assert_eq!(lease.writable_term(10), None, "{voter} of {others}");
                 lease.grant(voter, 0, 50);
             }
-            assert_eq!(lease.admits(49), Some(7));
-            assert_eq!(lease.admits(50).is_some(), others == 0);
+            assert_eq!(lease.writable_term(49), Some(7));
+            assert_eq!(lease.writable_term(50).is_some(), others == 0);
         }
     }
 
@@ -166,7 +166,7 @@ mod tests {
     fn a_closed_term_never_opens_again() {
         let mut lease = open(&[]);
         lease.enter(7, Phase::Draining, 20, 10);
-        assert!(lease.covers(7, 19) && lease.admits(19).is_none());
+        assert!(lease.covers(7, 19) && lease.writable_term(19).is_none());
         for (term, phase) in [(7, Phase::Open), (7, Phase::Prepared), (8, Phase::Open)] {
             lease.enter(term, phase, u64::MAX, 20);
             assert_eq!(lease.phase(20), Phase::Closed);

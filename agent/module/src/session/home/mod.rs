@@ -8,7 +8,9 @@ mod session;
 pub mod ties;
 
 pub use functions::fence_function;
-pub use session::{acknowledge, explaining, fence, fence_utility, has_one_writer, require_home};
+pub use session::{
+    acknowledge_commit, fence_utility, fence_writes, has_one_writer, require_home, with_home_hint,
+};
 
 use lease::Lease;
 use pgrx::{PGRXSharedMemory, PgLwLock, pg_guard, pg_shmem_init, pg_sys};
@@ -45,12 +47,12 @@ pub fn install() {
 
 /// Is this the node on which scheduled jobs run?
 pub fn runs_jobs() -> bool {
-    let (shared, now) = (SHARED.share(), now());
-    now < shared.jobs_until || shared.lease.admits(now).is_some()
+    let (shared, now) = (SHARED.share(), boot_time_ms());
+    now < shared.jobs_until || shared.lease.writable_term(now).is_some()
 }
 
 /// Milliseconds since the machine booted, including the time in which it was suspended.
-fn now() -> u64 {
+fn boot_time_ms() -> u64 {
     let mut time = libc::timespec {
         tv_sec: 0,
         tv_nsec: 0,

@@ -1,10 +1,10 @@
 //! Makes an application's transactions read-only, and withholds its commits, unless the lease covers them.
 
-use super::{SHARED, displaced, now, ties};
+use super::{SHARED, boot_time_ms, displaced, ties};
 use crate::mesh::{scope, worker};
 use crate::pg::scratch::Scratch;
 use crate::pg::tree::Tree;
-use crate::pg::{self, bytes, parameters};
+use crate::pg::{self, copy_bytes, parameters};
 use crate::session::mesh_settings;
 use pgrx::pg_sys::{self, NodeTag, XactEvent};
 use pgrx::{GucContext, GucFlags, GucRegistry, GucSetting, PgSqlErrorCode, ereport, pg_guard};
@@ -76,7 +76,7 @@ pub fn install() {
         // SAFETY: runs once, in the postmaster's only thread. Both are booleans that have no such hook.
         unsafe {
             let parameter = parameter.cast::<pg_sys::config_bool>();
-            match bytes((*parameter).gen_.name).as_slice() {
+            match copy_bytes((*parameter).gen_.name).as_slice() {
                 b"default_transaction_read_only" => (*parameter).show_hook = Some(show_default),
                 b"transaction_read_only" => {
                     (*parameter).show_hook = Some(show_current);
@@ -109,9 +109,9 @@ fn is_fenced() -> bool {
     // SAFETY: the name is null or a string, and the result is a boolean.
     unsafe {
         Scratch::new(c"pgaa fence").run(|| {
-            let name = pg_sys::get_database_name(pg::database());
+            let name = pg_sys::get_database_name(pg::database_oid());
             !name.is_null()
-                && bytes(name) == database.as_bytes()
+                && copy_bytes(name) == database.as_bytes()
                 && (ALL_ROLES.get() || has_home_role())
         })
     }
@@ -127,7 +127,7 @@ fn runs_applications() -> bool {
     // SAFETY: copies a variable of this process.
     let kind = unsafe { pg_sys::MyBackendType };
     kind == pg_sys::BackendType::B_BACKEND
-        || pg::database() != pg_sys::InvalidOid && worker::entry_point().is_some_and(is_foreign)
+        || pg::database_oid() != pg_sys::InvalidOid && worker::entry_point().is_some_and(is_foreign)
 }
 
 /// Since PostgreSQL 16 the creator of a role is a member that can only administer it.
@@ -154,7 +154,7 @@ fn has_home_role() -> bool {
             &raw mut names,
         );
         let users = [pg_sys::GetSessionUserId(), pg_sys::GetOuterUserId()];
-        pg::cells(names).iter().any(|name| {
+        pg::list_cells(names).iter().any(|name| {
             let role = pg_sys::get_role_oid(name.ptr_value.cast(), true);
             role != pg_sys::InvalidOid && users.iter().any(|user| can_act_as(*user, role))
         })
@@ -163,11 +163,11 @@ fn has_home_role() -> bool {
 
 /// Runs before each statement, so it outlasts `BEGIN READ WRITE`. PostgreSQL then refuses writes and row locks itself.
 #[pg_guard]
-pub extern "C-unwind" fn fence() {
+pub extern "C-unwind" fn fence_writes() {
     thread_local! {
         static LAST_TERM: Cell<u64> = const { Cell::new(0) };
     }
-    ties::check();
+    ties::check_term();
     let state = match TRANSACTION.get() {
         Transaction::Unfenced => {
             let applies = is_fenced();
@@ -175,14 +175,14 @@ pub extern "C-unwind" fn fence() {
             if !applies {
                 return;
             }
-            let term = SHARED.share().lease.admits(now());
+            let term = SHARED.share().lease.writable_term(boot_time_ms());
             if term.is_some_and(|term| ![0, term].contains(&LAST_TERM.replace(term))) {
                 // SAFETY: as DISCARD SEQUENCES. Values that were cached in an earlier term are lower than another home's.
                 unsafe { ResetSequenceCaches() };
             }
             term.map_or(Transaction::ReadOnly, Transaction::Admitted)
         }
-        Transaction::Admitted(term) if !covers(term) => {
+        Transaction::Admitted(term) if !lease_covers(term) => {
             // It stays admitted, so that its commit is checked.
             return make_read_only();
         }
@@ -202,17 +202,19 @@ fn make_read_only() {
 
 /// Raises an error unless this transaction may write. Returns its term, if the lease applies to it.
 pub fn require_home(what: &str) -> Option<u64> {
-    fence();
+    fence_writes();
     match TRANSACTION.get() {
         Transaction::Unfenced => None,
-        Transaction::Admitted(term) | Transaction::Committing(term) if covers(term) => Some(term),
+        Transaction::Admitted(term) | Transaction::Committing(term) if lease_covers(term) => {
+            Some(term)
+        }
         _ => {
             let code = PgSqlErrorCode::ERRCODE_READ_ONLY_SQL_TRANSACTION;
             ereport!(
                 ERROR,
                 code,
                 format!("cannot {what} in a read-only transaction"),
-                explanation()
+                refusal_explanation()
             );
         }
     }
@@ -223,18 +225,18 @@ pub fn require_home(what: &str) -> Option<u64> {
 pub extern "C-unwind" fn fence_utility(statement: Tree) {
     let tag = statement.tag();
     if tag != NodeTag::T_TransactionStmt {
-        fence();
+        fence_writes();
     }
     if let (NodeTag::T_ListenStmt, Transaction::Admitted(term)) = (tag, TRANSACTION.get()) {
-        ties::tie(term, ties::Until::Disconnect);
+        ties::tie_to_term(term, ties::Until::Disconnect);
     }
     // SAFETY: COPY runs with an active snapshot.
     unsafe {
         if tag == NodeTag::T_CopyStmt && is_away() && pg_sys::ActiveSnapshotSet() {
-            displaced::check(pg_sys::GetActiveSnapshot());
+            displaced::check_snapshot(pg_sys::GetActiveSnapshot());
         }
     }
-    ties::check();
+    ties::check_term();
 }
 
 /// Is `writes.mode` "home"?
@@ -247,13 +249,13 @@ pub(super) fn is_away() -> bool {
     has_one_writer()
         && match TRANSACTION.get() {
             Transaction::ReadOnly => true,
-            Transaction::Admitted(term) => !covers(term),
+            Transaction::Admitted(term) => !lease_covers(term),
             Transaction::Unfenced | Transaction::Committing(_) => false,
         }
 }
 
-fn covers(term: u64) -> bool {
-    SHARED.share().lease.covers(term, now())
+fn lease_covers(term: u64) -> bool {
+    SHARED.share().lease.covers(term, boot_time_ms())
 }
 
 fn on_transaction(event: XactEvent::Type) {
@@ -277,18 +279,18 @@ fn on_transaction(event: XactEvent::Type) {
             IS_FENCED.set(Some(is_fenced()))
         }
         (XactEvent::XACT_EVENT_PRE_COMMIT, Transaction::Admitted(term)) if pg::has_written() => {
-            if !covers(term) {
+            if !lease_covers(term) {
                 let code = PgSqlErrorCode::ERRCODE_READ_ONLY_SQL_TRANSACTION;
                 ereport!(
                     ERROR,
                     code,
                     "cannot commit in a read-only transaction",
-                    explanation()
+                    refusal_explanation()
                 );
             }
             TRANSACTION.set(Transaction::Committing(term));
             // Or it would wait for its copies for as long as this node is cut off.
-            ties::tie(term, ties::Until::Commit);
+            ties::tie_to_term(term, ties::Until::Commit);
         }
         (XactEvent::XACT_EVENT_PRE_PREPARE, Transaction::Admitted(_)) => {
             let code = PgSqlErrorCode::ERRCODE_FEATURE_NOT_SUPPORTED;
@@ -313,17 +315,17 @@ fn on_transaction(event: XactEvent::Type) {
 }
 
 /// Runs at the end of each transaction, after its wait for copies.
-pub fn acknowledge() {
+pub fn acknowledge_commit() {
     if let Transaction::Committing(term) = TRANSACTION.get() {
         TRANSACTION.set(Transaction::Unfenced);
         ties::end_transaction();
-        if !covers(term) {
+        if !lease_covers(term) {
             crate::session::copies::withhold_acknowledgement();
         }
     }
 }
 
-fn explanation() -> String {
+fn refusal_explanation() -> String {
     let home = SHARED.share().home;
     match String::from_utf8_lossy(&home).trim_end_matches('\0') {
         "" => "Only the home takes writes, and this node knows of none now: see pgaa-agent status."
@@ -335,7 +337,7 @@ fn explanation() -> String {
 }
 
 /// Runs a statement so that PostgreSQL's refusal of a write names the home. An error may jump over this frame.
-pub fn explaining(statement: impl FnOnce()) {
+pub fn with_home_hint(statement: impl FnOnce()) {
     if TRANSACTION.get() == Transaction::Unfenced {
         return statement();
     }
@@ -343,7 +345,7 @@ pub fn explaining(statement: impl FnOnce()) {
     unsafe {
         let mut entry = pg_sys::ErrorContextCallback {
             previous: pg_sys::error_context_stack,
-            callback: Some(explain),
+            callback: Some(explain_refusal),
             arg: null_mut(),
         };
         pg_sys::error_context_stack = &raw mut entry;
@@ -352,23 +354,26 @@ pub fn explaining(statement: impl FnOnce()) {
     }
 }
 
-unsafe extern "C-unwind" fn explain(_argument: *mut c_void) {
+unsafe extern "C-unwind" fn explain_refusal(_argument: *mut c_void) {
     // SAFETY: error context callbacks may amend the error. No error with this code is raised under our lock.
     unsafe {
         if geterrcode() != PgSqlErrorCode::ERRCODE_READ_ONLY_SQL_TRANSACTION as c_int {
             return;
         }
-        let is_covered = matches!(TRANSACTION.get(), Transaction::Admitted(term) if covers(term));
-        if !is_covered && let Ok(text) = CString::new(explanation()) {
+        let is_covered =
+            matches!(TRANSACTION.get(), Transaction::Admitted(term) if lease_covers(term));
+        if !is_covered && let Ok(text) = CString::new(refusal_explanation()) {
             errdetail(c"%s".as_ptr(), text.as_ptr());
         }
     }
 }
 
 /// Drivers choose among several hosts by these two parameters.
-fn show(value: bool) -> *const c_char {
-    let is_refused =
-        || IS_FENCED.get() == Some(true) && SHARED.share().lease.admits(now()).is_none();
+fn show_read_only(value: bool) -> *const c_char {
+    let is_refused = || {
+        IS_FENCED.get() == Some(true)
+            && SHARED.share().lease.writable_term(boot_time_ms()).is_none()
+    };
     match value || is_refused() {
         true => c"on".as_ptr(),
         false => c"off".as_ptr(),
@@ -378,11 +383,11 @@ fn show(value: bool) -> *const c_char {
 #[pg_guard]
 extern "C-unwind" fn show_default() -> *const c_char {
     // SAFETY: copies a variable of this process.
-    show(unsafe { pg_sys::DefaultXactReadOnly })
+    show_read_only(unsafe { pg_sys::DefaultXactReadOnly })
 }
 
 #[pg_guard]
 extern "C-unwind" fn show_current() -> *const c_char {
     // SAFETY: copies a variable of this process.
-    show(unsafe { pg_sys::XactReadOnly })
+    show_read_only(unsafe { pg_sys::XactReadOnly })
 }

@@ -1,7 +1,7 @@
 //! Ends a session with its term if it has taken an advisory lock, listens, or is committing: the next home knows of none of these.
 
 use super::lease::Lease;
-use super::{SHARED, now};
+use super::{SHARED, boot_time_ms};
 use crate::pg::timer::Timer;
 use std::cell::{Cell, OnceCell};
 use std::ptr::null_mut;
@@ -26,17 +26,17 @@ thread_local! {
     static IS_LASTING: Cell<bool> = const { Cell::new(false) };
 }
 
-pub fn tie(term: u64, until: Until) {
+pub fn tie_to_term(term: u64, until: Until) {
     let shared = SHARED.share();
     LEASE.store((&raw const shared.lease).cast_mut(), SeqCst);
     drop(shared);
     IS_LASTING.set(IS_LASTING.get() || until == Until::Disconnect);
     TERM.store(term, SeqCst);
-    check();
+    check_term();
 }
 
 /// Call it before each statement, and after an error, which disables the timer.
-pub fn check() {
+pub fn check_term() {
     if TERM.load(SeqCst) != 0 {
         // SAFETY: the handler takes no lock and allocates nothing.
         let register = || unsafe { Timer::new(end_if_void) };
@@ -49,7 +49,7 @@ pub fn end_transaction() {
     if !IS_LASTING.get() && TERM.swap(0, SeqCst) != 0 {
         TIMER.with(|timer| timer.get().map(Timer::stop));
     }
-    check();
+    check_term();
 }
 
 extern "C-unwind" fn end_if_void() {
@@ -57,7 +57,12 @@ extern "C-unwind" fn end_if_void() {
     // SAFETY: a term comes with the address of the lease, which is plain data. Its words are written one by one, and each state
     // between two that cover the term covers it too.
     unsafe {
-        if term != 0 && !LEASE.load(SeqCst).read_volatile().covers(term, now()) {
+        if term != 0
+            && !LEASE
+                .load(SeqCst)
+                .read_volatile()
+                .covers(term, boot_time_ms())
+        {
             libc::raise(libc::SIGTERM);
         }
     }

@@ -31,10 +31,10 @@ static mut NEXT_TRUNCATE: [pg_sys::ReorderBufferApplyTruncateCB; 2] = [None; 2];
 
 pub fn install() {
     // SAFETY: runs once, in the postmaster's only thread. These managers exist, and `decode` passes each record on.
-    unsafe { NEXT = WRAPPED.map(|manager| pg::replace_decoder(manager, decode)) };
+    unsafe { NEXT = WRAPPED.map(|manager| pg::replace_decoder(manager, decode_hook)) };
 }
 
-unsafe extern "C-unwind" fn decode(
+unsafe extern "C-unwind" fn decode_hook(
     context: *mut LogicalDecodingContext,
     buffer: *mut pg_sys::XLogRecordBuffer,
 ) {
@@ -42,7 +42,7 @@ unsafe extern "C-unwind" fn decode(
     unsafe {
         let record = Record::of(context);
         // pglogical sends only the replication sets that its subscriber asks for.
-        if pg::name(&(*(*context).slot).data.plugin) != c"pglogical_output"
+        if pg::name_text(&(*(*context).slot).data.plugin) != c"pglogical_output"
             && !scope::is_mesh_process()
         {
             if record
@@ -51,19 +51,19 @@ unsafe extern "C-unwind" fn decode(
             {
                 return;
             }
-            filter(&mut *(*context).reorder);
+            install_filter(&mut *(*context).reorder);
         }
-        let place = WRAPPED
+        let index = WRAPPED
             .iter()
             .position(|wrapped| *wrapped == record.manager());
-        if let Some(next) = place.and_then(|place| NEXT[place]) {
+        if let Some(next) = index.and_then(|index| NEXT[index]) {
             next(context, buffer);
         }
     }
 }
 
 /// A session gets a new buffer for each read of a slot.
-fn filter(buffer: &mut ReorderBuffer) {
+fn install_filter(buffer: &mut ReorderBuffer) {
     // SAFETY: variables of this process.
     unsafe {
         if let [None, _] = NEXT_CHANGE {
@@ -101,9 +101,9 @@ unsafe extern "C-unwind" fn on_truncate<const KIND: usize>(
     // SAFETY: the caller passes `count` open tables, and closes them in any order. An error may jump over this frame.
     unsafe {
         let mut shown = 0;
-        for place in 0..count as usize {
-            if is_shown(buffer, *tables.add(place)) {
-                tables.add(shown).swap(tables.add(place));
+        for index in 0..count as usize {
+            if is_shown(buffer, *tables.add(index)) {
+                tables.add(shown).swap(tables.add(index));
                 shown += 1;
             }
         }
@@ -142,8 +142,8 @@ fn is_requested(options: Tree, table: &Relation) -> bool {
         Scratch::new(c"pgaa publications").run(|| {
             let mut names = null_mut();
             pg_sys::SplitIdentifierString(pg_sys::pstrdup(text.as_ptr()), b',' as _, &mut names);
-            pg::cells(names).iter().any(|name| {
-                publications::names(
+            pg::list_cells(names).iter().any(|name| {
+                publications::lists_table(
                     pg_sys::get_publication_oid(name.ptr_value.cast(), true),
                     table.oid(),
                 )

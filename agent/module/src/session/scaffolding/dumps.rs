@@ -14,8 +14,8 @@ const PGLOGICAL: Option<&CStr> = Some(c"pglogical");
 #[pg_guard]
 pub extern "C-unwind" fn is_skipped(statement: Tree) -> bool {
     concerns_only_pglogical(statement)
-        && pg::setting(c"search_path").is_empty()
-        && pg::setting(c"check_function_bodies") == b"off"
+        && pg::read_setting(c"search_path").is_empty()
+        && pg::read_setting(c"check_function_bodies") == b"off"
         && !guard::is_deliberate()
         && is_own_schema(worker::own_schema())
 }

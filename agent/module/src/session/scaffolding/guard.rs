@@ -21,7 +21,7 @@ pub(super) fn is_deliberate() -> bool {
         || role == pg_sys::SESSION_REPLICATION_ROLE_REPLICA as i32
         || scope::is_mesh_process()
         || Identity::current().scope() == Scope::Own
-        || pg::setting(c"pgaa.replicate_schema") == b"off"
+        || pg::read_setting(c"pgaa.replicate_schema") == b"off"
 }
 
 /// Call it before a utility statement runs.
@@ -33,7 +33,7 @@ pub extern "C-unwind" fn check_statement(statement: Tree) {
             statement.targets()
         }
         // Its first step. Its trigger would miss the writes of the module and of pglogical.
-        Node::Lock(lock) if pg::setting(c"application_name") == b"pg_repack" => lock
+        Node::Lock(lock) if pg::read_setting(c"application_name") == b"pg_repack" => lock
             .relations()
             .items()
             .filter_map(Tree::relation_name)
@@ -42,10 +42,10 @@ pub extern "C-unwind" fn check_statement(statement: Tree) {
     };
     for relation in named
         .into_iter()
-        .filter_map(temporary::find)
+        .filter_map(temporary::find_relation)
         .filter(|it| is_own_relation(*it))
     {
-        refuse(pg_sys::RelationRelationId, relation, false);
+        refuse_unless_deliberate(pg_sys::RelationRelationId, relation, false);
     }
 }
 
@@ -97,11 +97,11 @@ pub unsafe extern "C-unwind" fn check_access(
         }
     };
     if may_be_own {
-        refuse(class, object, access == OAT_TRUNCATE);
+        refuse_unless_deliberate(class, object, access == OAT_TRUNCATE);
     }
 }
 
-fn refuse(class: Oid, object: Oid, truncates: bool) {
+fn refuse_unless_deliberate(class: Oid, object: Oid, truncates: bool) {
     if !is_deliberate()
         && let Some(function) = find_own_function(c"refuse_damage", &[OIDOID, OIDOID, BOOLOID])
     {

@@ -18,7 +18,7 @@ fn is_own_schema(schema: Oid) -> bool {
     entry.is_some_and(|entry| {
         // SAFETY: the entry is a pinned row of pg_namespace.
         let row = unsafe { &*entry.form::<pg_sys::FormData_pg_namespace>() };
-        [c"pgaa", c"pglogical"].contains(&pg::name(&row.nspname))
+        [c"pgaa", c"pglogical"].contains(&pg::name_text(&row.nspname))
             && pg::is_superuser(row.nspowner)
             && worker::own_schema() != pg_sys::InvalidOid
     })

@@ -10,13 +10,13 @@ unsafe extern "C-unwind" {
 }
 
 /// Does a publication list this table itself, or its schema?
-pub(super) fn names(publication: Oid, table: Oid) -> bool {
+pub(super) fn lists_table(publication: Oid, table: Oid) -> bool {
     // SAFETY: catalog lookups, whose results are lists of OIDs.
     unsafe {
-        let of_schema = pg::oids(pg_sys::GetSchemaPublications(pg_sys::get_rel_namespace(
+        let of_schema = pg::list_oids(pg_sys::GetSchemaPublications(pg_sys::get_rel_namespace(
             table,
         )));
-        pg::oids(pg_sys::GetRelationPublications(table))
+        pg::list_oids(pg_sys::GetRelationPublications(table))
             .chain(of_schema)
             .any(|it| it == publication)
     }
@@ -60,5 +60,5 @@ unsafe extern "C-unwind" fn is_hidden(call: Call, row: Datum) -> bool {
             (column(1), column(2))
         }
     };
-    is_own_relation(table) && !names(publication, table)
+    is_own_relation(table) && !lists_table(publication, table)
 }

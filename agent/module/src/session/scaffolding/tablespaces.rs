@@ -15,7 +15,7 @@ type MoveAll<'a> = Typed<'a, pg_sys::AlterTableMoveAllStmt>;
 
 /// Returns whether it has dealt with the statement in PostgreSQL's place.
 #[pg_guard]
-pub extern "C-unwind" fn replace(statement: Tree) -> bool {
+pub extern "C-unwind" fn intercept_statement(statement: Tree) -> bool {
     match statement.node() {
         Node::MoveAll(all) => is_own_schema(worker::own_schema()) && move_all(all),
         Node::AlterTable(alter) => {
@@ -27,14 +27,14 @@ pub extern "C-unwind" fn replace(statement: Tree) -> bool {
                 && statement
                     .targets()
                     .into_iter()
-                    .filter_map(temporary::find)
-                    .any(stays)
+                    .filter_map(temporary::find_relation)
+                    .any(stays_in_place)
         }
         _ => false,
     }
 }
 
-fn stays(relation: Oid) -> bool {
+fn stays_in_place(relation: Oid) -> bool {
     if !is_own_relation(relation) {
         return false;
     }
@@ -63,9 +63,9 @@ fn move_all(all: MoveAll) -> bool {
         ObjectType::OBJECT_INDEX => (b"ALTER INDEX ", b"iI"),
         _ => return false,
     };
-    stack::close();
+    stack::close_innermost();
     // SAFETY: only reads the name.
-    let target = unsafe { pg::bytes(pg_sys::quote_identifier(all.new_tablespacename)) };
+    let target = unsafe { pg::copy_bytes(pg_sys::quote_identifier(all.new_tablespacename)) };
     for (relation, name) in relations_in(from, kinds, all) {
         let mode = pg_sys::AccessExclusiveLock as _;
         // SAFETY: a failure of the next statement releases the lock.
@@ -94,7 +94,7 @@ fn relations_in(tablespace: Oid, kinds: &[u8], all: MoveAll) -> Vec<(Oid, Vec<u8
     // SAFETY: the result is a list of OIDs. Copies a variable of this process.
     let (owners, is_default): (Vec<Oid>, _) = unsafe {
         (
-            pg::oids(pg_sys::roleSpecsToIds(all.roles)).collect(),
+            pg::list_oids(pg_sys::roleSpecsToIds(all.roles)).collect(),
             tablespace == pg_sys::MyDatabaseTableSpace,
         )
     };
@@ -115,7 +115,7 @@ fn relations_in(tablespace: Oid, kinds: &[u8], all: MoveAll) -> Vec<(Oid, Vec<u8
         {
             // SAFETY: a catalog lookup, whose result is null or a string.
             let name = unsafe {
-                pg::bytes(pg_sys::quote_qualified_identifier(
+                pg::copy_bytes(pg_sys::quote_qualified_identifier(
                     pg_sys::get_namespace_name(schema),
                     class.relname.data.as_ptr(),
                 ))

@@ -19,20 +19,26 @@ pub fn is_replicated() -> bool {
 /// # Safety
 ///
 /// The statement must be valid.
-pub unsafe fn adapted(planned: *mut pg_sys::PlannedStmt) -> *mut pg_sys::PlannedStmt {
+pub unsafe fn adapted_copy(planned: *mut pg_sys::PlannedStmt) -> *mut pg_sys::PlannedStmt {
     // SAFETY: changes only the copy, whose lists hold nodes.
     unsafe {
         let copy: *mut pg_sys::PlannedStmt = pg_sys::copyObjectImpl(planned.cast()).cast();
         let statement = Tree::new((*copy).utilityStmt);
-        super::tablespaces::adapt(statement);
+        super::tablespaces::adapt_tree(statement);
         match statement.node() {
-            Node::CreateFunction(create) => super::role_clause::permit(create.options(), false),
-            Node::AlterFunction(alter) => super::role_clause::permit(alter.actions(), true),
+            Node::CreateFunction(create) => {
+                super::role_clause::permit_role_setting(create.options(), false)
+            }
+            Node::AlterFunction(alter) => {
+                super::role_clause::permit_role_setting(alter.actions(), true)
+            }
             Node::Drop(drop) => drop.edit().missing_ok = true,
             Node::DropUserMapping(drop) => drop.edit().missing_ok = true,
-            Node::DropOwned(drop) => drop.edit().roles = filtered(drop.roles(), is_existing_role),
+            Node::DropOwned(drop) => {
+                drop.edit().roles = filtered_list(drop.roles(), is_existing_role)
+            }
             Node::AlterSequence(alter) if is_set(c"pgaa.keeps_range") => {
-                alter.edit().options = filtered(alter.options(), keeps_range);
+                alter.edit().options = filtered_list(alter.options(), keeps_range);
             }
             Node::AlterTable(alter) => alter
                 .cmds()
@@ -51,13 +57,13 @@ fn adapt_command(command: &mut pg_sys::AlterTableCmd) {
         }
         AlterTableType::AT_SetIdentity if is_set(c"pgaa.keeps_range") => {
             // SAFETY: this subcommand has a list of options.
-            command.def = filtered(unsafe { Tree::new(command.def) }, keeps_range).cast();
+            command.def = filtered_list(unsafe { Tree::new(command.def) }, keeps_range).cast();
         }
         _ => {}
     }
 }
 
-fn filtered(list: Tree, keeps: fn(Node) -> bool) -> *mut pg_sys::List {
+fn filtered_list(list: Tree, keeps: fn(Node) -> bool) -> *mut pg_sys::List {
     let kept = list.items().filter(|item| keeps(item.node()));
     // SAFETY: builds a new list of the same nodes.
     kept.fold(null_mut(), |list, item| unsafe {
@@ -82,5 +88,5 @@ fn is_existing_role(role: Node) -> bool {
 }
 
 pub fn is_set(name: &CStr) -> bool {
-    !pg::setting(name).is_empty()
+    !pg::read_setting(name).is_empty()
 }

@@ -9,19 +9,22 @@ use std::ffi::{CString, c_int};
 
 #[pg_guard]
 pub extern "C-unwind" fn statement_depth(_call: Call) -> Datum {
-    stack::depth().into()
+    stack::nesting_depth().into()
 }
 
 #[pg_guard]
 pub extern "C-unwind" fn close_statement(_call: Call) -> Datum {
     pg::require_superuser();
-    stack::close();
+    stack::close_innermost();
     Datum::null()
 }
 
 #[pg_guard]
 pub extern "C-unwind" fn statement_facts(_call: Call) -> Datum {
-    jsonb(stack::captured().map_or_else(|| b"{}".to_vec(), |captured| captured.facts.clone()))
+    jsonb_datum(
+        stack::innermost_statement()
+            .map_or_else(|| b"{}".to_vec(), |captured| captured.facts.clone()),
+    )
 }
 
 /// # Safety
@@ -30,8 +33,9 @@ pub extern "C-unwind" fn statement_facts(_call: Call) -> Datum {
 #[pg_guard]
 pub unsafe extern "C-unwind" fn statement_text(call: Call) -> Datum {
     // SAFETY: the argument is null or a text[].
-    let replacements = unsafe { pg::texts(call.get(0)) };
-    let rendered = stack::captured().and_then(|own| Some(own.text.as_ref()?.render(&replacements)));
+    let replacements = unsafe { pg::text_array_elements(call.get(0)) };
+    let rendered =
+        stack::innermost_statement().and_then(|own| Some(own.text.as_ref()?.render(&replacements)));
     // Text is stored as bytea is.
     call.result(rendered.into_datum())
 }
@@ -39,7 +43,7 @@ pub unsafe extern "C-unwind" fn statement_text(call: Call) -> Datum {
 #[pg_guard]
 pub extern "C-unwind" fn statement_settings(call: Call) -> Datum {
     let mut entries = Vec::new();
-    if let Some(captured) = stack::captured() {
+    if let Some(captured) = stack::innermost_statement() {
         entries.extend_from_slice(&captured.settings.basic);
         if call.value(0).value() != 0 {
             entries.extend_from_slice(&captured.settings.evaluating);
@@ -68,12 +72,12 @@ pub extern "C-unwind" fn statement_settings(call: Call) -> Datum {
 ///
 /// The arguments must have the types of the SQL declaration.
 #[pg_guard]
-pub unsafe extern "C-unwind" fn describe(call: Call) -> Datum {
+pub unsafe extern "C-unwind" fn describe_statement(call: Call) -> Datum {
     // SAFETY: the function is strict, and takes a text.
     let text = unsafe { pg::c_string(call.value(0)) };
     let standard_strings = call.value(1).value() != 0;
-    let statements = parser::parse(text, standard_strings);
-    jsonb(Facts::of(&statements, &parser::scan(text, standard_strings)).to_json())
+    let statements = parser::parse_statements(text, standard_strings);
+    jsonb_datum(Facts::of(&statements, &parser::scan_tokens(text, standard_strings)).to_json())
 }
 
 /// # Safety
@@ -85,14 +89,14 @@ pub unsafe extern "C-unwind" fn adopt_settings(call: Call) -> Datum {
     // SAFETY: the function is strict, and takes a name and a text[].
     unsafe {
         let role = pg_sys::get_role_oid(call.value(0).cast_mut_ptr(), false);
-        for entry in pg::texts(call.get(1)).into_iter().flatten() {
-            session::adopt(&entry, role);
+        for entry in pg::text_array_elements(call.get(1)).into_iter().flatten() {
+            session::adopt_setting(&entry, role);
         }
     }
     Datum::null()
 }
 
-fn jsonb(json: Vec<u8>) -> Datum {
+fn jsonb_datum(json: Vec<u8>) -> Datum {
     let json = CString::new(json).unwrap_or_default();
     // SAFETY: jsonb_in() takes a C string, and copies it.
     let value = unsafe {

@@ -16,35 +16,35 @@ thread_local! {
     static OWN: Cell<Option<(Starts, SubTransactionId)>> = const { Cell::new(None) };
 }
 
-pub fn entry() -> Vec<u8> {
-    let [transaction, statement] = starts();
+pub fn settings_entry() -> Vec<u8> {
+    let [transaction, statement] = start_times();
     let value = format!("={transaction} {statement}");
     [SETTING.to_bytes(), value.as_bytes()].concat()
 }
 
-/// Takes the value of an [`entry`] until [`restore`].
-pub fn adopt(value: &[u8]) {
+/// Takes the value of an [`settings_entry`] until [`restore_times`].
+pub fn adopt_times(value: &[u8]) {
     let value = String::from_utf8_lossy(value);
     let mut times = value.split(' ').flat_map(str::parse);
     if let (Some(transaction), Some(statement)) = (times.next(), times.next()) {
-        OWN.set(OWN.get().or(Some((starts(), pg::subtransaction()))));
-        set([transaction, statement]);
+        OWN.set(OWN.get().or(Some((start_times(), pg::subtransaction_id()))));
+        set_start_times([transaction, statement]);
     }
 }
 
-pub fn restore() {
+pub fn restore_times() {
     if let Some((own, _)) = OWN.take() {
-        set(own);
+        set_start_times(own);
     }
 }
 
 pub fn on_rollback(ended: SubTransactionId) {
     if OWN.get().is_some_and(|(_, adopted)| adopted >= ended) {
-        restore();
+        restore_times();
     }
 }
 
-fn starts() -> Starts {
+fn start_times() -> Starts {
     // SAFETY: both read a variable of this process.
     unsafe {
         [
@@ -54,7 +54,7 @@ fn starts() -> Starts {
     }
 }
 
-fn set([transaction, statement]: Starts) {
+fn set_start_times([transaction, statement]: Starts) {
     // SAFETY: sets two variables of this process. The function asserts that a parallel worker calls it.
     unsafe {
         let worker = pg_sys::ParallelWorkerNumber;

@@ -15,7 +15,7 @@ use std::cell::Cell;
 use std::ffi::CStr;
 
 thread_local! {
-    /// The code that [`fire`] stands in for. Nothing runs between the hook and that call.
+    /// The code that [`fire_trigger`] stands in for. Nothing runs between the hook and that call.
     static CALLED: Cell<pg_sys::PGFunction> = const { Cell::new(None) };
     /// Is `event_triggers` on only for ours?
     static IS_FORCED: Cell<bool> = const { Cell::new(false) };
@@ -46,10 +46,10 @@ pub fn named_by(statement: Tree<'_>) -> Vec<&CStr> {
     objects.into_iter().filter_map(Tree::string).collect()
 }
 
-/// Makes a user's event trigger run through [`fire`].
-pub fn wrap(function: &mut pg_sys::FmgrInfo) {
+/// Makes a user's event trigger run through [`fire_trigger`].
+pub fn wrap_trigger(function: &mut pg_sys::FmgrInfo) {
     if is_users(function.fn_oid) {
-        CALLED.set(function.fn_addr.replace(fire));
+        CALLED.set(function.fn_addr.replace(fire_trigger));
     }
 }
 
@@ -64,7 +64,7 @@ pub extern "C-unwind" fn is_users(function: Oid) -> bool {
     stack::has_frames() && Procedure::find(function).is_some_and(is_users)
 }
 
-unsafe extern "C-unwind" fn fire(call: FunctionCallInfo) -> Datum {
+unsafe extern "C-unwind" fn fire_trigger(call: FunctionCallInfo) -> Datum {
     let called = CALLED.get();
     // SAFETY: the kind of the context is checked before it is read.
     let event = unsafe {

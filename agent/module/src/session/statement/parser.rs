@@ -1,6 +1,6 @@
 //! Calls PostgreSQL's scanner and parser.
 
-use crate::pg::bytes;
+use crate::pg::copy_bytes;
 use crate::pg::tree::{Node, Tree};
 use pgrx::{PgSqlErrorCode, PgTryBuilder, pg_sys};
 use std::ffi::{CStr, c_int};
@@ -81,7 +81,7 @@ impl Drop for ScannerSettings {
 }
 
 /// The raw parse trees of a text's statements. Raises a syntax error.
-pub fn parse(text: &CStr, standard_strings: bool) -> Vec<Tree<'_>> {
+pub fn parse_statements(text: &CStr, standard_strings: bool) -> Vec<Tree<'_>> {
     let _settings = ScannerSettings::set(standard_strings);
     let mode = pg_sys::RawParseMode::RAW_PARSE_DEFAULT;
     // SAFETY: the parser returns a list of RawStmt in the current memory context.
@@ -114,7 +114,7 @@ pub fn standard_strings_of(text: &CStr, tree: Tree) -> Option<bool> {
 
 /// The parser holds no resources, so its errors need no rollback.
 fn try_parse(text: &CStr, standard_strings: bool) -> Vec<Tree<'_>> {
-    PgTryBuilder::new(|| parse(text, standard_strings))
+    PgTryBuilder::new(|| parse_statements(text, standard_strings))
         .catch_when(PgSqlErrorCode::ERRCODE_QUERY_CANCELED, |error| {
             error.rethrow()
         })
@@ -122,7 +122,7 @@ fn try_parse(text: &CStr, standard_strings: bool) -> Vec<Tree<'_>> {
         .execute()
 }
 
-pub fn scan(text: &CStr, standard_strings: bool) -> Vec<Token> {
+pub fn scan_tokens(text: &CStr, standard_strings: bool) -> Vec<Token> {
     let _settings = ScannerSettings::set(standard_strings);
     let (mut state, mut value, mut start) = Default::default();
     let mut tokens = Vec::new();
@@ -141,7 +141,7 @@ pub fn scan(text: &CStr, standard_strings: bool) -> Vec<Token> {
             let written = CStr::from_ptr((*state).scanbuf.add(start as usize)).to_bytes();
             let word = match code {
                 0 => break,
-                IDENT => Word::Identifier(bytes(value.str_)),
+                IDENT => Word::Identifier(copy_bytes(value.str_)),
                 _ if code > LAST_SIGN => Word::Keyword(written.to_ascii_lowercase()),
                 _ => Word::None,
             };

@@ -1,7 +1,7 @@
 //! The text of a statement as other nodes get it.
 
 use super::parser::Token;
-use crate::pg::bytes;
+use crate::pg::copy_bytes;
 use crate::pg::tree::{Node, Tree, Typed};
 use pgrx::pg_sys;
 use std::ffi::c_int;
@@ -25,11 +25,11 @@ impl PortableText {
             let found = tokens.binary_search_by_key(&start, |token| token.span.start);
             found.ok()
         };
-        for place in session_users(statement).into_iter().filter_map(at) {
+        for position in session_users(statement).into_iter().filter_map(at) {
             // SAFETY: a catalog lookup, whose result is a string.
-            portable.pieces[place].1 = unsafe {
+            portable.pieces[position].1 = unsafe {
                 let name = pg_sys::GetUserNameFromId(pg_sys::GetSessionUserId(), false);
-                bytes(pg_sys::quote_identifier(name))
+                copy_bytes(pg_sys::quote_identifier(name))
             };
         }
         if let Some((_, location)) = statement.computed_bound() {
@@ -92,14 +92,14 @@ impl PortableText {
 
     /// The tokens of the `FOR VALUES` clause in which this one is `IN` or `FROM`.
     fn bound_clause(&self, first: usize) -> Option<Range<usize>> {
-        let is = |place: usize, word: &[u8]| {
-            let piece = self.pieces.get(place);
+        let is = |index: usize, word: &[u8]| {
+            let piece = self.pieces.get(index);
             piece.is_some_and(|(_, token)| token.eq_ignore_ascii_case(word))
         };
         let mut depth = 0;
-        let last = (first..self.pieces.len()).find(|place| {
-            depth += i32::from(is(*place, b"(")) - i32::from(is(*place, b")"));
-            depth == 0 && is(*place, b")") && !is(place + 1, b"to")
+        let last = (first..self.pieces.len()).find(|index| {
+            depth += i32::from(is(*index, b"(")) - i32::from(is(*index, b")"));
+            depth == 0 && is(*index, b")") && !is(index + 1, b"to")
         })?;
         Some(first.checked_sub(2)?..last + 1)
     }

@@ -11,9 +11,9 @@ thread_local! {
 }
 
 /// Raises no error.
-pub fn note(plan: &pg_sys::PlannedStmt) {
+pub fn note_plan(plan: &pg_sys::PlannedStmt) {
     // SAFETY: the list is null or holds OIDs.
-    let used = unsafe { pg::oids(plan.relationOids) };
+    let used = unsafe { pg::list_oids(plan.relationOids) };
     let _ = TABLES.try_with(|tables| tables.borrow_mut().extend(used.map(u32::from)));
 }
 

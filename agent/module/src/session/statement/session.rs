@@ -46,14 +46,17 @@ pub struct Settings {
 
 impl Settings {
     pub fn of_session(standard_strings: bool) -> Settings {
-        let mut basic: Vec<_> = MEANINGFUL.iter().map(|name| entry(name)).collect();
+        let mut basic: Vec<_> = MEANINGFUL.iter().map(|name| setting_entry(name)).collect();
         let value = if standard_strings { "on" } else { "off" };
         basic.push(format!("standard_conforming_strings={value}").into_bytes());
-        let evaluating = EVALUATING.iter().map(|name| entry(name));
+        let evaluating = EVALUATING.iter().map(|name| setting_entry(name));
         Settings {
             basic,
-            evaluating: evaluating.chain([clock::entry()]).collect(),
-            custom: custom_names().iter().map(|name| entry(name)).collect(),
+            evaluating: evaluating.chain([clock::settings_entry()]).collect(),
+            custom: custom_names()
+                .iter()
+                .map(|name| setting_entry(name))
+                .collect(),
         }
     }
 }
@@ -77,16 +80,16 @@ pub fn copies_settings(statement: Tree) -> bool {
 
 /// Sets an entry until the end of the transaction, with no more rights than `role` has. A value that this server
 /// can't take, such as a locale that it lacks, is logged and left out: most statements don't depend on it.
-pub fn adopt(entry: &[u8], role: Oid) {
+pub fn adopt_setting(entry: &[u8], role: Oid) {
     let mut parts = entry.splitn(2, |byte| *byte == b'=').map(CString::new);
     let (Some(Ok(name)), Some(Ok(value))) = (parts.next(), parts.next()) else {
         return;
     };
     if name.as_c_str() == clock::SETTING {
-        return clock::adopt(value.as_bytes());
+        return clock::adopt_times(value.as_bytes());
     }
     // Setting timezone_abbreviations reads a file, even if the value stays.
-    let is_known = MEANINGFUL.contains(&name.as_c_str()) && self::entry(&name) == entry;
+    let is_known = MEANINGFUL.contains(&name.as_c_str()) && self::setting_entry(&name) == entry;
     if is_known || name.as_c_str() == c"search_path" || is_ours(name.as_bytes()) {
         return;
     }
@@ -111,8 +114,8 @@ fn is_ours(name: &[u8]) -> bool {
     name.starts_with(b"pgaa.") || name.starts_with(b"pglogical.")
 }
 
-fn entry(name: &CStr) -> Vec<u8> {
-    [name.to_bytes(), b"=", &pg::setting(name)].concat()
+fn setting_entry(name: &CStr) -> Vec<u8> {
+    [name.to_bytes(), b"=", &pg::read_setting(name)].concat()
 }
 
 fn custom_names() -> Vec<CString> {

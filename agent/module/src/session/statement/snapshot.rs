@@ -16,7 +16,7 @@ fn is_stale() -> bool {
 ///
 /// The query must be valid.
 #[pg_guard]
-pub unsafe extern "C-unwind" fn renew(query: *mut QueryDesc) {
+pub unsafe extern "C-unwind" fn renew_snapshot(query: *mut QueryDesc) {
     // SAFETY: a query owns a registration of its snapshot, and registering the latest one copies it.
     unsafe {
         let old = (*query).snapshot;

@@ -9,7 +9,7 @@ use crate::mesh::own_function::call_own_function;
 use crate::mesh::scope::{self, Identity, Scope};
 use crate::mesh::worker;
 use crate::pg::tree::{Node, Tree};
-use crate::pg::{self, bytes};
+use crate::pg::{self, copy_bytes};
 use crate::rows::local_writes;
 use crate::session::{index_builds, large_objects};
 use pgrx::pg_guard;
@@ -78,9 +78,9 @@ pub struct Entered {
 
 /// # Safety
 ///
-/// The statement and its source must stay valid until [`leave`] or the rollback.
+/// The statement and its source must stay valid until [`leave_statement`] or the rollback.
 #[pg_guard]
-pub unsafe extern "C-unwind" fn enter(
+pub unsafe extern "C-unwind" fn enter_statement(
     planned: *mut pg_sys::PlannedStmt,
     source: *const c_char,
     context: pg_sys::ProcessUtilityContext::Type,
@@ -93,7 +93,7 @@ pub unsafe extern "C-unwind" fn enter(
         pg_sys::command_tag_event_trigger_ok(pg_sys::CreateCommandTag(statement.as_ptr()))
     };
     // SAFETY: it gets the caller's statement, or a copy.
-    let adapted = |planned| unsafe { adapt::adapted(planned) };
+    let adapted = |planned| unsafe { adapt::adapted_copy(planned) };
     let fires_none = !event_triggers::named_by(statement).is_empty();
     if creates_table_unseen(statement) {
         call_own_function(c"refuse_explained_table");
@@ -105,17 +105,17 @@ pub unsafe extern "C-unwind" fn enter(
             && matches!(statement.node(), Node::CreateIndex(index) if index.concurrent)
         {
             // The agent builds another node's index in a session with that statement's settings.
-            clock::adopt(&pg::setting(clock::SETTING));
+            clock::adopt_times(&pg::read_setting(clock::SETTING));
             planned = adapted(planned);
         }
         if frames_before == 0 && adapt::is_replicated() {
             planned = adapted(planned);
         }
-        let subject = temporary::subject(statement);
+        let subject = temporary::subject_of(statement);
         let frame = Frame {
             planned,
             source,
-            subtransaction: pg::subtransaction(),
+            subtransaction: pg::subtransaction_id(),
             role: Identity::current().role,
             subject,
             is_closed: subject == Subject::SurelyTemporary
@@ -130,7 +130,7 @@ pub unsafe extern "C-unwind" fn enter(
         event_triggers::keep_own_enabled();
         let is_users = Identity::current().scope() == Scope::Application;
         if fires_none && is_users && !scope::is_mesh_process() {
-            captured();
+            innermost_statement();
             call_own_function(c"capture_event_trigger");
         }
     }
@@ -141,15 +141,15 @@ pub unsafe extern "C-unwind" fn enter(
 }
 
 #[pg_guard]
-pub extern "C-unwind" fn leave(entered: Entered) {
+pub extern "C-unwind" fn leave_statement(entered: Entered) {
     FRAMES.with_borrow_mut(|frames| frames.truncate(entered.frames_before));
     restore_overrides();
 }
 
 /// After a statement, or its failure.
 fn restore_overrides() {
-    volatility::restore();
-    role_clause::restore();
+    volatility::restore_cache();
+    role_clause::restore_hooks();
     event_triggers::keep_own_enabled();
 }
 
@@ -219,7 +219,7 @@ fn creates_table_unseen(statement: Tree) -> bool {
 }
 
 /// 0 if the innermost statement is closed, 1 if it is part of no other open one, and more if it is.
-pub fn depth() -> usize {
+pub fn nesting_depth() -> usize {
     FRAMES.with_borrow(|frames| match frames.last() {
         Some(frame) if frame.is_closed => 0,
         _ => frames
@@ -231,7 +231,7 @@ pub fn depth() -> usize {
 }
 
 /// Statements that later event triggers run are no part of the innermost one.
-pub fn close() {
+pub fn close_innermost() {
     with_innermost(|frame| frame.is_closed = true);
 }
 
@@ -242,7 +242,7 @@ pub fn has_read_settings() -> bool {
 
 /// The innermost statement. The first call must come before it runs, because that changes its tree and may change
 /// settings.
-pub fn captured() -> Option<Rc<Captured>> {
+pub fn innermost_statement() -> Option<Rc<Captured>> {
     let (known, planned, source, role, subject) = with_innermost(|frame| {
         let known = frame.captured.clone();
         (
@@ -254,7 +254,8 @@ pub fn captured() -> Option<Rc<Captured>> {
         )
     })?;
     // SAFETY: the statement is running.
-    let captured = known.unwrap_or_else(|| unsafe { capture(&*planned, source, role, subject) });
+    let captured =
+        known.unwrap_or_else(|| unsafe { capture_statement(&*planned, source, role, subject) });
     with_innermost(|frame| frame.captured = Some(Rc::clone(&captured)));
     Some(captured)
 }
@@ -266,7 +267,7 @@ fn with_innermost<T>(use_frame: impl FnOnce(&mut Frame) -> T) -> Option<T> {
 /// # Safety
 ///
 /// The statement must be running, and come from this source.
-unsafe fn capture(
+unsafe fn capture_statement(
     planned: &pg_sys::PlannedStmt,
     source: *const c_char,
     role: Oid,
@@ -276,15 +277,15 @@ unsafe fn capture(
     let (statement, (offset, text)) =
         unsafe { (Tree::new(planned.utilityStmt), own_text(planned, source)) };
     let standard_strings = parser::standard_strings_of(&text, statement);
-    let tokens = standard_strings.map_or_else(Vec::new, |value| parser::scan(&text, value));
+    let tokens = standard_strings.map_or_else(Vec::new, |value| parser::scan_tokens(&text, value));
     let mut facts = Facts::of(&[statement], &tokens);
     facts.add_conversions(statement, text.as_bytes(), &tokens);
     // SAFETY: a catalog lookup, a setting and a constant. All are strings.
     unsafe {
-        facts.add("author", bytes(pg_sys::GetUserNameFromId(role, false)));
-        facts.add("path", bytes(pg_sys::namespace_search_path));
+        facts.add("author", copy_bytes(pg_sys::GetUserNameFromId(role, false)));
+        facts.add("path", copy_bytes(pg_sys::namespace_search_path));
         let tag = pg_sys::GetCommandTagName(pg_sys::CreateCommandTag(statement.as_ptr()));
-        facts.add("tag", bytes(tag));
+        facts.add("tag", copy_bytes(tag));
     }
     facts.flag("triggered", is_triggered());
     facts.flag("mixed", subject == Subject::Mixed);
@@ -325,7 +326,7 @@ fn on_transaction(event: pg_sys::XactEvent::Type) {
         pg_sys::XactEvent::XACT_EVENT_ABORT => {
             FRAMES.with_borrow_mut(Vec::clear);
             restore_overrides();
-            clock::restore();
+            clock::restore_times();
             index_builds::ignore_snapshots(false);
         }
         // CREATE INDEX CONCURRENTLY commits its definition long before the event trigger that would refuse it.
@@ -350,7 +351,7 @@ fn on_subtransaction_abort(ended: pg_sys::SubTransactionId) {
     FRAMES.with_borrow_mut(|frames| frames.retain(|frame| frame.subtransaction < ended));
     restore_overrides();
     clock::on_rollback(ended);
-    crate::session::home::ties::check();
+    crate::session::home::ties::check_term();
     index_builds::ignore_snapshots(false);
 }
 

@@ -21,7 +21,7 @@ pub enum Subject {
 }
 
 /// Must be called with the role and search path that the statement has.
-pub fn subject(statement: Tree) -> Subject {
+pub fn subject_of(statement: Tree) -> Subject {
     let (node, created, targets) = (statement.node(), statement.created(), statement.targets());
     match (created, &node) {
         (Some(relation), _) if is_declared_temporary(relation) => return Subject::SurelyTemporary,
@@ -29,7 +29,10 @@ pub fn subject(statement: Tree) -> Subject {
         (None, _) | (_, Node::CreateView(_)) => {}
         (Some(_), _) => return Subject::Permanent,
     }
-    let found: Vec<Oid> = targets.iter().filter_map(|name| find(*name)).collect();
+    let found: Vec<Oid> = targets
+        .iter()
+        .filter_map(|name| find_relation(*name))
+        .collect();
     let temporary = found.iter().filter(|oid| is_temporary(**oid)).count();
     let is_all = |count| count == targets.len() && count > 0;
     match node {
@@ -67,7 +70,7 @@ pub fn is_declared_temporary(relation: Typed<pg_sys::RangeVar>) -> bool {
 }
 
 /// Raises no error, so that the statement raises its own.
-pub fn find(relation: RelationName) -> Option<Oid> {
+pub fn find_relation(relation: RelationName) -> Option<Oid> {
     let found = match relation.schema {
         // SAFETY: a catalog lookup, which only reads the name.
         None => unsafe { pg_sys::RelnameGetRelid(relation.name.as_ptr()) },
@@ -88,7 +91,7 @@ fn is_temporary(relation: Oid) -> bool {
 /// Can no other session create a relation that hides this temporary one?
 fn is_unambiguous(relation: &RelationName) -> bool {
     // SAFETY: the path is a new list of OIDs.
-    let first = || unsafe { pg::oids(pg_sys::fetch_search_path(true)) }.next();
+    let first = || unsafe { pg::list_oids(pg_sys::fetch_search_path(true)) }.next();
     relation.schema.is_some() || first() == Some(temporary_schema())
 }
 

@@ -36,7 +36,7 @@ pub fn assume_immutable(function: Oid) {
 }
 
 /// Discards the changed entries, and the plans that depend on them.
-pub fn restore() {
+pub fn restore_cache() {
     if HAS_CHANGED.take() {
         // SAFETY: reads no catalog, and raises no error.
         unsafe { CatalogCacheFlushCatalog(pg_sys::ProcedureRelationId) }
