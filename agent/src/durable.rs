@@ -36,7 +36,7 @@ pub enum DurableError {
     },
 }
 
-fn failed(verb: &'static str, path: &Path) -> impl FnOnce(io::Error) -> DurableError {
+fn io_error(verb: &'static str, path: &Path) -> impl FnOnce(io::Error) -> DurableError {
     let path = path.to_owned();
     move |source| DurableError::Io { verb, path, source }
 }
@@ -48,25 +48,25 @@ pub fn write(path: &Path, bytes: &[u8], mode: u32) -> Result<(), DurableError> {
     let mut name = path.file_name().unwrap_or_default().to_owned();
     name.push(format!(".{}.new", std::process::id()));
     let temporary = path.with_file_name(name);
-    if let Err(error) = fill(&temporary, bytes, mode) {
+    if let Err(error) = write_and_sync(&temporary, bytes, mode) {
         // What is half written would hold on to the space that is missing.
         let _ = fs::remove_file(&temporary);
         return Err(error);
     }
-    fs::rename(&temporary, path).map_err(failed("replace", path))?;
+    fs::rename(&temporary, path).map_err(io_error("replace", path))?;
     sync_directory(path)
 }
 
-fn fill(path: &Path, bytes: &[u8], mode: u32) -> Result<(), DurableError> {
+fn write_and_sync(path: &Path, bytes: &[u8], mode: u32) -> Result<(), DurableError> {
     let mut file = OpenOptions::new()
         .write(true)
         .create(true)
         .truncate(true)
         .mode(mode)
         .open(path)
-        .map_err(failed("create", path))?;
-    file.write_all(bytes).map_err(failed("write", path))?;
-    file.sync_all().map_err(failed("sync", path))
+        .map_err(io_error("create", path))?;
+    file.write_all(bytes).map_err(io_error("write", path))?;
+    file.sync_all().map_err(io_error("sync", path))
 }
 
 /// Makes a name in the directory of `path` last.
@@ -75,8 +75,8 @@ fn sync_directory(path: &Path) -> Result<(), DurableError> {
         Some(directory) if directory != Path::new("") => directory,
         Some(_) | None => Path::new("."),
     };
-    let handle = File::open(directory).map_err(failed("open", directory))?;
-    handle.sync_all().map_err(failed("sync", directory))
+    let handle = File::open(directory).map_err(io_error("open", directory))?;
+    handle.sync_all().map_err(io_error("sync", directory))
 }
 
 /// Reads a file; `None` when there is none.
@@ -84,7 +84,7 @@ pub fn read(path: &Path) -> Result<Option<Vec<u8>>, DurableError> {
     match fs::read(path) {
         Ok(bytes) => Ok(Some(bytes)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(failed("read", path)(error)),
+        Err(error) => Err(io_error("read", path)(error)),
     }
 }
 
@@ -93,7 +93,7 @@ pub fn remove(path: &Path) -> Result<(), DurableError> {
     match fs::remove_file(path) {
         Ok(()) => {}
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        Err(error) => return Err(failed("remove", path)(error)),
+        Err(error) => return Err(io_error("remove", path)(error)),
     }
     sync_directory(path)
 }
@@ -105,7 +105,7 @@ pub fn make_directory(path: &Path, mode: u32) -> Result<(), DurableError> {
         .recursive(true)
         .mode(mode)
         .create(path)
-        .map_err(failed("create", path))
+        .map_err(io_error("create", path))
 }
 
 /// Writes a value as JSON, mode 0600.

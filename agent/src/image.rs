@@ -3,7 +3,7 @@
 //!
 //! Never removes a database: it is named, with the command.
 
-use crate::config::clusters;
+use crate::config::list_clusters;
 use crate::durable;
 use anyhow::{Context, bail};
 use std::fmt;
@@ -83,7 +83,7 @@ impl Image {
         if !matches!(id.trim_ascii(), b"" | b"uninitialized") {
             found.push(Leftover::MachineId(machine_id));
         }
-        for cluster in clusters(&self.root) {
+        for cluster in list_clusters(&self.root) {
             found.push(Leftover::Cluster {
                 version: cluster.version,
                 config_dir: cluster.config_dir,

@@ -62,15 +62,15 @@ const TREES: [(&str, &str, &[&str]); 3] = [
     ("module/src", "crate::", &MODULE),
 ];
 
-fn root(tree: &str) -> PathBuf {
+fn tree_root(tree: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(tree)
 }
 
 /// The files of a layer, each with its code without comments and white space.
-fn sources(tree: &str, layer: &str) -> Vec<(PathBuf, String)> {
+fn layer_sources(tree: &str, layer: &str) -> Vec<(PathBuf, String)> {
     let mut pending = vec![
-        root(tree).join(layer),
-        root(tree).join(layer).with_extension("rs"),
+        tree_root(tree).join(layer),
+        tree_root(tree).join(layer).with_extension("rs"),
     ];
     let mut found = Vec::new();
     while let Some(path) = pending.pop() {
@@ -81,7 +81,7 @@ fn sources(tree: &str, layer: &str) -> Vec<(PathBuf, String)> {
         {
             let code = text.lines().flat_map(|line| line.split("//").next());
             let code = code.flat_map(str::split_whitespace).collect();
-            found.push((path.strip_prefix(root(tree)).unwrap().to_owned(), code));
+            found.push((path.strip_prefix(tree_root(tree)).unwrap().to_owned(), code));
         }
     }
     assert!(!found.is_empty(), "{layer} has no files");
@@ -89,7 +89,7 @@ fn sources(tree: &str, layer: &str) -> Vec<(PathBuf, String)> {
 }
 
 /// The first name of each path that begins with `prefix`, also within braces.
-fn after<'a>(code: &'a str, prefix: &'a str) -> impl Iterator<Item = &'a str> {
+fn names_after<'a>(code: &'a str, prefix: &'a str) -> impl Iterator<Item = &'a str> {
     let paths = code
         .split(prefix)
         .skip(1)
@@ -107,7 +107,7 @@ fn after<'a>(code: &'a str, prefix: &'a str) -> impl Iterator<Item = &'a str> {
 #[test]
 fn every_folder_is_a_layer() {
     for (tree, _, layers) in TREES {
-        for entry in fs::read_dir(root(tree)).unwrap() {
+        for entry in fs::read_dir(tree_root(tree)).unwrap() {
             let path = entry.unwrap().path();
             let name = path.file_stem().unwrap().to_str().unwrap();
             assert!(
@@ -124,13 +124,13 @@ fn a_layer_imports_only_those_below_it() {
     let mut upward = Vec::new();
     for (tree, absolute, layers) in TREES {
         for (index, layer) in layers.iter().enumerate() {
-            for (path, code) in sources(tree, layer) {
+            for (path, code) in layer_sources(tree, layer) {
                 let depth = path.components().count() - usize::from(path.ends_with("mod.rs"));
                 let relative = "super::".repeat(depth);
                 let code = code.split("#[cfg(test)]modtests").next().unwrap();
                 let is_allowed =
                     |name: &&str| layers[index..].contains(name) || name.contains("_SET");
-                let imported = after(code, absolute).chain(after(code, &relative));
+                let imported = names_after(code, absolute).chain(names_after(code, &relative));
                 upward.extend(
                     imported
                         .filter(|name| !is_allowed(name))

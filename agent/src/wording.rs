@@ -40,10 +40,10 @@ const READ: [&str; 5] = [
     "packaging",
 ];
 
-fn files(path: &Path, found: &mut Vec<PathBuf>) {
+fn collect_files(path: &Path, found: &mut Vec<PathBuf>) {
     if path.is_dir() {
         for entry in fs::read_dir(path).unwrap() {
-            files(&entry.unwrap().path(), found);
+            collect_files(&entry.unwrap().path(), found);
         }
     } else {
         found.push(path.to_owned());
@@ -51,7 +51,7 @@ fn files(path: &Path, found: &mut Vec<PathBuf>) {
 }
 
 /// Is `word` in the text as words of their own?
-fn has(text: &str, word: &str) -> bool {
+fn has_word(text: &str, word: &str) -> bool {
     let text = text.to_lowercase();
     let apart = |c: Option<char>| c.is_none_or(|c| !c.is_alphanumeric() && c != '_');
     text.match_indices(word).any(|(at, _)| {
@@ -60,7 +60,7 @@ fn has(text: &str, word: &str) -> bool {
 }
 
 /// The string literals of a program with more than one word, each with its line.
-fn texts(program: &str) -> Vec<(usize, String)> {
+fn string_literals(program: &str) -> Vec<(usize, String)> {
     let mut texts = Vec::new();
     let mut rest = program;
     while let Some(at) = rest.find(['"', '/', '\'']) {
@@ -105,7 +105,7 @@ fn no_text_has_a_retired_word() {
             return;
         }
         for (word, instead) in RETIRED {
-            if has(text, word) {
+            if has_word(text, word) {
                 let file = file.strip_prefix(root).unwrap().display();
                 found.push(format!("{file}:{line}: {word:?}, write: {instead}"));
             }
@@ -113,7 +113,7 @@ fn no_text_has_a_retired_word() {
     };
     let mut read = Vec::new();
     READ.iter()
-        .for_each(|name| files(&root.join(name), &mut read));
+        .for_each(|name| collect_files(&root.join(name), &mut read));
     for file in read {
         let text = fs::read_to_string(&file).unwrap_or_default();
         for (number, line) in text.lines().enumerate() {
@@ -121,8 +121,8 @@ fn no_text_has_a_retired_word() {
         }
     }
     let mut programs = Vec::new();
-    files(&root.join("agent/src"), &mut programs);
-    files(&root.join("agent/core/src"), &mut programs);
+    collect_files(&root.join("agent/src"), &mut programs);
+    collect_files(&root.join("agent/core/src"), &mut programs);
     programs.retain(|file| {
         !file.to_string_lossy().contains("/tests")
             && file.extension().is_some_and(|is| is == "rs")
@@ -131,7 +131,7 @@ fn no_text_has_a_retired_word() {
     for file in programs {
         let program = fs::read_to_string(&file).unwrap();
         let shipped = program.split("#[cfg(test)]\nmod tests").next();
-        for (line, text) in texts(shipped.unwrap_or_default()) {
+        for (line, text) in string_literals(shipped.unwrap_or_default()) {
             check(&file, line, &text);
         }
     }
@@ -143,6 +143,6 @@ fn texts_are_found_where_they_are() {
     let program = "// \"a comment\"\nlet a = '\"'; f(\"one two \\\n   three \\\" four\", \"five\");\n\"six seven\"";
     let expected = [(2, "one two three \\\" four"), (4, "six seven")];
     let expected = expected.map(|(line, text)| (line, text.to_owned()));
-    assert_eq!(texts(program), expected);
-    assert!(has("Open the gate.", "the gate") && !has("the gateway", "the gate"));
+    assert_eq!(string_literals(program), expected);
+    assert!(has_word("Open the gate.", "the gate") && !has_word("the gateway", "the gate"));
 }

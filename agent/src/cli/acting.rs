@@ -4,10 +4,10 @@ use super::args::{
     Global, Machines, Output, OutputArg, SequencesCommand, TokenCommand, VoteCommand,
 };
 use super::exit::{CommandFailure, Exit};
-use super::reading::read;
-use super::render::clean;
-use super::session::connect;
-use super::terminal::print;
+use super::reading::parse_report;
+use super::render::sanitize_text;
+use super::session::connect_to_agent;
+use super::terminal::print_text;
 use crate::control::{Act, ActOutcome, CaText};
 use crate::renamed;
 use pgaa_core::ids::NodeId;
@@ -19,9 +19,9 @@ use std::time::Duration;
 use zeroize::Zeroizing;
 
 /// Asks for one act and tells how it went.
-pub async fn act(global: &Global, act: Act, output: Output) -> Result<Exit, CommandFailure> {
-    let outcome = connect(global).await?.act(act).await?;
-    tell(&outcome, output)
+pub async fn run_act(global: &Global, act: Act, output: Output) -> Result<Exit, CommandFailure> {
+    let outcome = connect_to_agent(global).await?.act(act).await?;
+    print_outcome(&outcome, output)
 }
 
 /// A file with a CA has a few kilobytes.
@@ -42,29 +42,32 @@ pub fn ca_text(file: &Path) -> Result<CaText, CommandFailure> {
     }
 }
 
-pub(super) fn tell(outcome: &ActOutcome, output: Output) -> Result<Exit, CommandFailure> {
+pub(super) fn print_outcome(outcome: &ActOutcome, output: Output) -> Result<Exit, CommandFailure> {
     if output == Output::Json && !outcome.json.is_null() {
-        print(&format!("{}\n", outcome.json))?;
+        print_text(&format!("{}\n", outcome.json))?;
     } else if outcome.done {
-        print(&format!("{}\n", lines(&outcome.text)))?;
+        print_text(&format!("{}\n", sanitize_lines(&outcome.text)))?;
     }
     if outcome.done {
         return Ok(Exit::Ok);
     }
-    Err(CommandFailure::new(Exit::Degraded, lines(&outcome.text)))
+    Err(CommandFailure::new(
+        Exit::Degraded,
+        sanitize_lines(&outcome.text),
+    ))
 }
 
 /// The agent's lines stay lines; anything else that steers a terminal goes.
-pub(super) fn lines(text: &str) -> String {
+pub(super) fn sanitize_lines(text: &str) -> String {
     text.trim_end()
         .lines()
-        .map(clean)
+        .map(sanitize_text)
         .collect::<Vec<_>>()
         .join("\n")
 }
 
 /// `token`
-pub async fn token(global: &Global, command: TokenCommand) -> Result<Exit, CommandFailure> {
+pub async fn run_token(global: &Global, command: TokenCommand) -> Result<Exit, CommandFailure> {
     match command {
         TokenCommand::Create {
             ttl,
@@ -73,23 +76,29 @@ pub async fn token(global: &Global, command: TokenCommand) -> Result<Exit, Comma
         } => {
             // 0 stands for no wish on the way to the agent, which refuses what is too short.
             let ttl = ttl.map(|ttl| ttl.max(Duration::from_secs(1)));
-            act(global, Act::TokenCreate { ttl, machines }, output.output).await
+            run_act(global, Act::TokenCreate { ttl, machines }, output.output).await
         }
-        TokenCommand::List(OutputArg { output }) => act(global, Act::TokenList, output).await,
-        TokenCommand::Revoke { id } => act(global, Act::TokenRevoke { id }, Output::Text).await,
+        TokenCommand::List(OutputArg { output }) => run_act(global, Act::TokenList, output).await,
+        TokenCommand::Revoke { id } => run_act(global, Act::TokenRevoke { id }, Output::Text).await,
     }
 }
 
 /// `sequences`
-pub async fn sequences(global: &Global, command: SequencesCommand) -> Result<Exit, CommandFailure> {
+pub async fn run_sequences(
+    global: &Global,
+    command: SequencesCommand,
+) -> Result<Exit, CommandFailure> {
     match command {
         SequencesCommand::List(OutputArg { output }) => {
-            let mut outcome = connect(global).await?.act(Act::SequencesList).await?;
-            renamed::json::sequences(&mut outcome.json);
-            tell(&outcome, output)
+            let mut outcome = connect_to_agent(global)
+                .await?
+                .act(Act::SequencesList)
+                .await?;
+            renamed::json::extend_sequences(&mut outcome.json);
+            print_outcome(&outcome, output)
         }
         SequencesCommand::Fix { sequences, dry_run } => {
-            act(
+            run_act(
                 global,
                 Act::SequencesFix { sequences, dry_run },
                 Output::Text,
@@ -99,36 +108,38 @@ pub async fn sequences(global: &Global, command: SequencesCommand) -> Result<Exi
     }
 }
 
-fn uuid(what: &str, text: &str) -> Result<NodeId, CommandFailure> {
+fn parse_uuid(what: &str, text: &str) -> Result<NodeId, CommandFailure> {
     text.parse()
         .map_err(|error| CommandFailure::new(Exit::Usage, format!("{what}: {error}")))
 }
 
 /// `bootstrap vote`
-pub async fn vote(global: &Global, command: VoteCommand) -> Result<Exit, CommandFailure> {
+pub async fn run_vote(global: &Global, command: VoteCommand) -> Result<Exit, CommandFailure> {
     match command {
-        VoteCommand::Show(OutputArg { output }) => act(global, Act::PromiseShow, output).await,
+        VoteCommand::Show(OutputArg { output }) => run_act(global, Act::PromiseShow, output).await,
         VoteCommand::Release { candidate } => {
-            let candidate = uuid("the candidate", &candidate)?;
-            act(global, Act::PromiseRelease { candidate }, Output::Text).await
+            let candidate = parse_uuid("the candidate", &candidate)?;
+            run_act(global, Act::PromiseRelease { candidate }, Output::Text).await
         }
     }
 }
 
 /// `bootstrap --single-node`. Two foundings can't be repaired, so nothing here may be automatic: a
 /// script that runs on every machine must not get through by chance.
-pub async fn bootstrap(
+pub async fn run_bootstrap(
     global: &Global,
     holder: Option<String>,
     yes: bool,
 ) -> Result<Exit, CommandFailure> {
-    let holder = holder.map(|text| uuid("--voted-for", &text)).transpose()?;
-    let mut client = connect(global).await?;
-    let report = read(&client.status().await?)?;
+    let holder = holder
+        .map(|text| parse_uuid("--voted-for", &text))
+        .transpose()?;
+    let mut client = connect_to_agent(global).await?;
+    let report = parse_report(&client.status().await?)?;
     if report.node.ordinal.is_some() {
         let text = format!(
             "{} is a member of a cluster already: pgaa-agent node list",
-            clean(&report.answered_by.name)
+            sanitize_text(&report.answered_by.name)
         );
         return Err(CommandFailure::new(Exit::Usage, text));
     }
@@ -138,10 +149,10 @@ pub async fn bootstrap(
         return Err(CommandFailure::new(Exit::Usage, text));
     }
     let promise_holder = promise_holder(&report, holder);
-    if holder.is_none() && !confirmed(&report)? {
+    if holder.is_none() && !prompt_for_confirmation(&report)? {
         return Err(CommandFailure::new(Exit::Degraded, "nothing was done"));
     }
-    tell(
+    print_outcome(
         &client.act(Act::FoundOnlyMe { promise_holder }).await?,
         Output::Text,
     )
@@ -160,8 +171,8 @@ fn promise_holder(report: &StatusReport, given: Option<NodeId>) -> Option<NodeId
     }
 }
 
-fn confirmed(report: &StatusReport) -> Result<bool, CommandFailure> {
-    let name = clean(&report.answered_by.name);
+fn prompt_for_confirmation(report: &StatusReport) -> Result<bool, CommandFailure> {
+    let name = sanitize_text(&report.answered_by.name);
     let missing = report
         .founding
         .as_ref()
@@ -169,13 +180,13 @@ fn confirmed(report: &StatusReport) -> Result<bool, CommandFailure> {
     let missing = missing
         .filter(|list| !list.is_empty())
         .unwrap_or("nobody".to_owned());
-    print(&format!(
+    print_text(&format!(
         "{name} alone becomes the cluster; the others join it later.\n\
          Missing: {}.\n\
          If one of them forms a cluster as well, there are two, and they can't be merged.\n\
          Go on only if none of them runs, or all are empty.\n\
          Type the name of this node to go on: ",
-        clean(&missing)
+        sanitize_text(&missing)
     ))?;
     io::stdout().flush()?;
     let mut line = String::new();
@@ -206,6 +217,6 @@ mod tests {
 
     #[test]
     fn an_agents_text_keeps_its_lines_and_loses_its_escapes() {
-        assert_eq!(lines("a\nb\x1b[2J\n\n"), "a\nb?[2J");
+        assert_eq!(sanitize_lines("a\nb\x1b[2J\n\n"), "a\nb?[2J");
     }
 }

@@ -1,12 +1,12 @@
 //! `backup`: who owns the backups, what there is, how it goes.
 
-use super::acting::act;
+use super::acting::run_act;
 use super::args::{BackupKindArg, Global, KeepCommand, Output, OutputArg};
 use super::exit::{CommandFailure, Exit};
-use super::reading::read;
+use super::reading::parse_report;
 use super::render::backup as render;
-use super::session::{connect, sockets};
-use super::terminal::{page, print};
+use super::session::{agent_sockets, connect_to_agent};
+use super::terminal::{new_page, print_text};
 use crate::backup::Listing;
 use crate::control::Act;
 use crate::control::client::{Client, ClientError};
@@ -17,7 +17,7 @@ use pgaa_core::status::{BackupReport, StatusReport};
 pub async fn run_backup(global: &Global, command: KeepCommand) -> Result<Exit, CommandFailure> {
     match command {
         KeepCommand::Owner { move_to, output } => {
-            act(global, Act::BackupOwner { move_to }, output.output).await
+            run_act(global, Act::BackupOwner { move_to }, output.output).await
         }
         KeepCommand::List(OutputArg { output }) => list_backups(global, output).await,
         KeepCommand::Status(OutputArg { output }) => show_status(global, output).await,
@@ -27,13 +27,13 @@ pub async fn run_backup(global: &Global, command: KeepCommand) -> Result<Exit, C
                 BackupKindArg::Differential => BackupKind::Differential,
                 BackupKindArg::Incremental => BackupKind::Incremental,
             };
-            act(global, Act::BackupRun { kind }, Output::Text).await
+            run_act(global, Act::BackupRun { kind }, Output::Text).await
         }
     }
 }
 
 async fn list_backups(global: &Global, output: Output) -> Result<Exit, CommandFailure> {
-    let outcome = match Client::connect(&sockets(global)).await {
+    let outcome = match Client::connect(&agent_sockets(global)).await {
         Err(ClientError::NotRunning { .. })
             if global.socket.is_none() || global.config.is_some() =>
         {
@@ -44,27 +44,27 @@ async fn list_backups(global: &Global, output: Output) -> Result<Exit, CommandFa
     let listing = serde_json::from_value::<Listing>(outcome.json.clone());
     match (listing, output) {
         (Ok(listing), Output::Text) if outcome.done && listing.count() > 0 => {
-            let mut page = page();
+            let mut page = new_page();
             render::write_list(&mut page, &listing);
-            print(&page.into_text())?;
+            print_text(&page.into_text())?;
             Ok(Exit::Ok)
         }
-        _ => super::acting::tell(&outcome, output),
+        _ => super::acting::print_outcome(&outcome, output),
     }
 }
 
 async fn show_status(global: &Global, output: Output) -> Result<Exit, CommandFailure> {
-    let report: StatusReport = read(&connect(global).await?.status().await?)?;
+    let report: StatusReport = parse_report(&connect_to_agent(global).await?.status().await?)?;
     let Some(backup) = &report.backup else {
         let text = "backups are off: set backup.repository (pgaa-agent config sample shows how)";
         return Err(CommandFailure::new(Exit::Degraded, text));
     };
     match output {
-        Output::Json => print(&format!("{}\n", to_json(backup)?))?,
+        Output::Json => print_text(&format!("{}\n", to_json(backup)?))?,
         Output::Text => {
-            let mut page = page();
+            let mut page = new_page();
             render::write_status(&mut page, backup, &report);
-            print(&page.into_text())?;
+            print_text(&page.into_text())?;
         }
     }
     Ok(Exit::Ok)

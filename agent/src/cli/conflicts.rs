@@ -4,8 +4,8 @@ use super::args::{ConflictsArgs, Global, Output, OutputArg};
 use super::duration::read_duration;
 use super::exit::{CommandFailure, Exit};
 use super::render::conflicts as render;
-use super::session::connect;
-use super::terminal::{page, print};
+use super::session::connect_to_agent;
+use super::terminal::{new_page, print_text};
 use crate::clock::Clocks;
 use clap::Args;
 use pgaa_core::conflicts::report::{ConflictQuery, ConflictReport};
@@ -29,7 +29,10 @@ pub struct PurgeArgs {
 }
 
 /// Asks, and shows the answer.
-pub async fn conflicts(global: &Global, arguments: ConflictsArgs) -> Result<Exit, CommandFailure> {
+pub async fn run_conflicts(
+    global: &Global,
+    arguments: ConflictsArgs,
+) -> Result<Exit, CommandFailure> {
     let since = i64::try_from(arguments.since.as_millis()).unwrap_or(i64::MAX);
     let pair = match arguments.pair.as_slice() {
         [one, other] => Some((one.clone(), other.clone())),
@@ -45,9 +48,9 @@ pub async fn conflicts(global: &Global, arguments: ConflictsArgs) -> Result<Exit
         pair,
         limit: arguments.limit.unwrap_or(SHOWN),
     };
-    let json = connect(global).await?.conflicts(query).await?;
+    let json = connect_to_agent(global).await?.conflicts(query).await?;
     match arguments.output.output {
-        Output::Json => print(&format!("{json}\n"))?,
+        Output::Json => print_text(&format!("{json}\n"))?,
         Output::Text => {
             let report: ConflictReport = serde_json::from_str(&json).map_err(|error| {
                 let text = format!(
@@ -56,9 +59,9 @@ pub async fn conflicts(global: &Global, arguments: ConflictsArgs) -> Result<Exit
                 );
                 CommandFailure::new(Exit::Unreachable, text)
             })?;
-            let mut page = page();
-            render::write(&mut page, &report);
-            print(&page.into_text())?;
+            let mut page = new_page();
+            render::write_report(&mut page, &report);
+            print_text(&page.into_text())?;
         }
     }
     Ok(Exit::Ok)

@@ -17,10 +17,13 @@ pub async fn run_node(global: &Global) -> Result<Exit, CommandFailure> {
         return Err(CommandFailure::new(Exit::Configuration, text.to_owned()));
     }
     telemetry::init_log(LevelFilter::Info, "")?;
-    let sources = session::sources(global);
-    environment::configure(&sources)
+    let sources = session::config_sources(global);
+    environment::write_layer(&sources)
         .map_err(|error| CommandFailure::new(Exit::Configuration, format!("{error:#}")))?;
-    let (settings, executable) = (session::load(global)?.settings, std::env::current_exe()?);
+    let (settings, executable) = (
+        session::load_config(global)?.settings,
+        std::env::current_exe()?,
+    );
     let program = || {
         let mut command = Command::new(&executable);
         command.envs(global.config.iter().map(|it| ("PGAA_CONFIG", it)));
@@ -31,7 +34,7 @@ pub async fn run_node(global: &Global) -> Result<Exit, CommandFailure> {
     let starts_server =
         !settings.policy.is_witness && MeshRestore::interrupted(&settings)?.is_none();
     let supervisor = Supervisor::new(&sources, settings, &program)?;
-    local::provision(global)?;
+    local::run_provision(global)?;
     Ok(match supervisor.run(starts_server).await {
         StopReason::Signal => Exit::Ok,
         StopReason::Misconfigured => Exit::Configuration,

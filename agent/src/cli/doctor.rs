@@ -4,8 +4,8 @@ use super::acting;
 use super::args::{Global, Output, OutputArg};
 use super::exit::{CommandFailure, Exit};
 use super::render::{Page, Tint};
-use super::session::connect;
-use super::terminal::{page, print};
+use super::session::connect_to_agent;
+use super::terminal::{new_page, print_text};
 use crate::control::Act;
 use crate::postgres::examine_database;
 use anyhow::Context;
@@ -24,40 +24,40 @@ pub struct DoctorArgs {
 }
 
 /// Prints the checklist, and ends with its health.
-pub async fn doctor(global: &Global, arguments: DoctorArgs) -> Result<Exit, CommandFailure> {
+pub async fn run_doctor(global: &Global, arguments: DoctorArgs) -> Result<Exit, CommandFailure> {
     let checkup = match &arguments.database {
         Some(conninfo) => {
             let unreachable = |error| CommandFailure::new(Exit::Unreachable, format!("{error:#}"));
             of_database(&examine_database(conninfo).map_err(unreachable)?)
         }
         None => {
-            let outcome = connect(global).await?.act(Act::Doctor).await?;
+            let outcome = connect_to_agent(global).await?.act(Act::Doctor).await?;
             if !outcome.done {
                 let failure = |failure| CommandFailure {
                     exit: Exit::Critical,
                     ..failure
                 };
-                return acting::tell(&outcome, Output::Text).map_err(failure);
+                return acting::print_outcome(&outcome, Output::Text).map_err(failure);
             }
             serde_json::from_value(outcome.json)
                 .context("the agent's answer can't be read; upgrade this program")?
         }
     };
     match arguments.output.output {
-        Output::Json => print(&format!(
+        Output::Json => print_text(&format!(
             "{}\n",
             serde_json::to_string(&checkup).map_err(anyhow::Error::from)?
         ))?,
         Output::Text => {
-            let mut page = page();
-            write(&mut page, &checkup);
-            print(&page.into_text())?;
+            let mut page = new_page();
+            write_checkup(&mut page, &checkup);
+            print_text(&page.into_text())?;
         }
     }
     Ok(checkup.health.into())
 }
 
-fn word(health: Health) -> (&'static str, Tint) {
+fn health_label(health: Health) -> (&'static str, Tint) {
     match health {
         Health::Ok => ("ok", Tint::Good),
         Health::Degraded => ("warning", Tint::Odd),
@@ -65,16 +65,16 @@ fn word(health: Health) -> (&'static str, Tint) {
     }
 }
 
-fn write(page: &mut Page, checkup: &Checkup) {
-    let (health, tint) = word(checkup.health);
+fn write_checkup(page: &mut Page, checkup: &Checkup) {
+    let (health, tint) = health_label(checkup.health);
     page.line(&format!(
         "{}: {}",
-        page.clean(&checkup.subject),
+        page.sanitize(&checkup.subject),
         page.tinted(tint, health)
     ));
     page.gap();
     for line in &checkup.checks {
-        let (word, tint) = word(line.severity);
+        let (word, tint) = health_label(line.severity);
         page.paragraph(
             &format!("{word:<9} "),
             tint,

@@ -40,7 +40,7 @@ const GROUPS: [(&str, &[&str]); 4] = [
 
 /// The program's arguments, with the commands in groups.
 #[must_use]
-pub fn program() -> clap::Command {
+pub fn grouped_command() -> clap::Command {
     let program = Cli::command();
     let mut groups = String::new();
     for (title, names) in GROUPS {

@@ -19,7 +19,7 @@ pub enum IncidentCommand {
         #[command(flatten)]
         which: Selection,
         /// Give a column another value, so that both rows can exist
-        #[arg(long, value_name = "COLUMN=TEXT", value_parser = assignment, conflicts_with = "all")]
+        #[arg(long, value_name = "COLUMN=TEXT", value_parser = parse_assignment, conflicts_with = "all")]
         value: Vec<(String, String)>,
         /// Set a column to NULL
         #[arg(long, value_name = "COLUMN", conflicts_with = "all")]
@@ -70,7 +70,7 @@ impl Selection {
     }
 }
 
-fn assignment(text: &str) -> Result<(String, String), &'static str> {
+fn parse_assignment(text: &str) -> Result<(String, String), &'static str> {
     let (column, value) = text.split_once('=').ok_or("write it as COLUMN=TEXT")?;
     Ok((column.to_owned(), value.to_owned()))
 }

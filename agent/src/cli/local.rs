@@ -3,7 +3,7 @@
 use super::args::{Cli, Global, ImageCommand};
 use super::exit::{CommandFailure, Exit};
 use super::session;
-use super::terminal::print;
+use super::terminal::print_text;
 use crate::clock;
 use crate::config::{self, Loaded};
 use crate::image::Image;
@@ -18,18 +18,18 @@ use std::fs;
 use std::path::Path;
 
 /// `completion`
-pub fn completion(shell: Shell) -> Result<Exit, CommandFailure> {
+pub fn print_completion(shell: Shell) -> Result<Exit, CommandFailure> {
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut Cli::command(), "pgaa-agent", &mut script);
-    print(&String::from_utf8_lossy(&script))?;
+    print_text(&String::from_utf8_lossy(&script))?;
     Ok(Exit::Ok)
 }
 
 /// `man`: pgaa-agent(1) with the whole configuration, or with a directory one page a command.
-pub fn man(directory: Option<&Path>) -> Result<Exit, CommandFailure> {
+pub fn write_man_pages(directory: Option<&Path>) -> Result<Exit, CommandFailure> {
     let page = main_page()?;
     let Some(directory) = directory else {
-        print(&String::from_utf8_lossy(&page))?;
+        print_text(&String::from_utf8_lossy(&page))?;
         return Ok(Exit::Ok);
     };
     clap_mangen::generate_to(Cli::command(), directory)
@@ -47,8 +47,8 @@ fn main_page() -> Result<Vec<u8>, CommandFailure> {
 }
 
 /// `image`. The configuration may be wrong or missing: it isn't what makes a machine.
-pub fn image(global: &Global, command: ImageCommand) -> Result<Exit, CommandFailure> {
-    let (merged, _) = config::Merged::read_all(&session::sources(global));
+pub fn run_image(global: &Global, command: ImageCommand) -> Result<Exit, CommandFailure> {
+    let (merged, _) = config::Merged::read_all(&session::config_sources(global));
     let path = |key| merged.path(key).unwrap_or_default();
     let image = Image {
         root: "/".into(),
@@ -57,12 +57,12 @@ pub fn image(global: &Global, command: ImageCommand) -> Result<Exit, CommandFail
     };
     if let ImageCommand::Prepare = command {
         for removed in image.seal()? {
-            print(&format!("{removed}\n"))?;
+            print_text(&format!("{removed}\n"))?;
         }
     }
     let left = image.check()?;
     if left.is_empty() {
-        print("nothing in this image belongs to one machine\n")?;
+        print_text("nothing in this image belongs to one machine\n")?;
         return Ok(Exit::Ok);
     }
     let lines: Vec<String> = left.iter().map(ToString::to_string).collect();
@@ -73,10 +73,10 @@ pub fn image(global: &Global, command: ImageCommand) -> Result<Exit, CommandFail
 }
 
 /// `provision`: what has to be there before PostgreSQL's first start.
-pub fn provision(global: &Global) -> Result<Exit, CommandFailure> {
-    let Loaded { settings, .. } = session::load(global)?;
+pub fn run_provision(global: &Global) -> Result<Exit, CommandFailure> {
+    let Loaded { settings, .. } = session::load_config(global)?;
     if settings.policy.is_witness {
-        print("a witness needs no PostgreSQL\n")?;
+        print_text("a witness needs no PostgreSQL\n")?;
         return Ok(Exit::Ok);
     }
     let owner = Owner::of(&settings.postgres.data_dir).map_err(anyhow::Error::from)?;
@@ -92,53 +92,55 @@ pub fn provision(global: &Global) -> Result<Exit, CommandFailure> {
     });
     let (is_interrupted, is_restored) = restore.map_err(anyhow::Error::from)??;
     if is_interrupted {
-        print("the agent finishes the restore of the database\n")?;
+        print_text("the agent finishes the restore of the database\n")?;
         return Ok(Exit::Ok);
     }
     let report =
         postgres::provision_server(&settings).context("PostgreSQL can't be provisioned")?;
     for done in &report.done {
-        print(&format!("{done}\n"))?;
+        print_text(&format!("{done}\n"))?;
     }
     for note in &report.notes {
-        print(&format!(
+        print_text(&format!(
             "off: {}: {}; {}\n",
             note.feature, note.why, note.remedy
         ))?;
     }
     // A container has its host's clock.
-    if let Some(unkept) = clock::unkept(Path::new("/")).filter(|_| !settings.paths.is_container()) {
-        print(&format!("warning: {unkept}\n"))?;
+    if let Some(unkept) =
+        clock::missing_time_service(Path::new("/")).filter(|_| !settings.paths.is_container())
+    {
+        print_text(&format!("warning: {unkept}\n"))?;
     }
     if report.done.is_empty() {
-        print("everything was ready\n")?;
+        print_text("everything was ready\n")?;
     }
     let is_due = report.created || report.is_new_node && is_restored;
     if is_due && postgres::start_by_systemd(&settings).context("PostgreSQL")? {
-        print("asked systemd to start it\n")?;
+        print_text("asked systemd to start it\n")?;
     }
     Ok(Exit::Ok)
 }
 
 /// Is this instance of PostgreSQL's unit the cluster of the mesh? Not on a machine without a mesh.
 pub fn is_ours(global: &Global, instance: &str) -> Result<bool, CommandFailure> {
-    if !session::sources(global).exist() {
+    if !session::config_sources(global).exist() {
         return Ok(false);
     }
-    let Loaded { settings, .. } = session::load(global)?;
+    let Loaded { settings, .. } = session::load_config(global)?;
     Ok(postgres::is_instance(&settings, instance))
 }
 
 /// `provision --before-start`: from PostgreSQL's unit, on every machine that has the package. So
 /// it is silent where there is no mesh, and never the first to write anything.
 pub fn before_start(global: &Global, instance: &str) -> Result<Exit, CommandFailure> {
-    if !session::sources(global).exist() {
+    if !session::config_sources(global).exist() {
         return Ok(Exit::Ok);
     }
-    let Loaded { settings, .. } = session::load(global)?;
+    let Loaded { settings, .. } = session::load_config(global)?;
     let done = postgres::instance::provision::refresh_before_start(&settings, instance);
     for line in done.context("PostgreSQL's settings can't be updated")? {
-        print(&format!("{line}\n"))?;
+        print_text(&format!("{line}\n"))?;
     }
     Ok(Exit::Ok)
 }

@@ -52,10 +52,10 @@ use tokio::runtime;
 /// Runs one command. The caller exits with what this returns.
 #[must_use]
 pub fn main() -> ExitCode {
-    let program = help::program();
+    let program = help::grouped_command();
     let mut arguments = std::env::args_os().collect();
-    if let Some(notice) = old_names::translate(&program, &mut arguments) {
-        old_names::report(&notice);
+    if let Some(notice) = old_names::translate_arguments(&program, &mut arguments) {
+        old_names::print_notice(&notice);
     }
     let parsed = program.try_get_matches_from(arguments);
     let cli = match parsed.and_then(|matches| Cli::from_arg_matches(&matches)) {
@@ -71,11 +71,11 @@ pub fn main() -> ExitCode {
             return code.into();
         }
     };
-    match command(cli.global, cli.command) {
+    match dispatch_command(cli.global, cli.command) {
         Ok(exit) => exit.into(),
         Err(CommandFailure { exit, mut text }) => {
             if session::is_container() {
-                text = remedies::translate(&text);
+                text = remedies::translate_for_container(&text);
             }
             if !text.is_empty() {
                 let _ = writeln!(std::io::stderr(), "pgaa-agent: {text}");
@@ -86,7 +86,9 @@ pub fn main() -> ExitCode {
 }
 
 /// Drives a future on this thread: one question to an agent needs no more.
-fn drive<T>(work: impl Future<Output = Result<T, CommandFailure>>) -> Result<T, CommandFailure> {
+fn run_blocking<T>(
+    work: impl Future<Output = Result<T, CommandFailure>>,
+) -> Result<T, CommandFailure> {
     let runtime = runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -94,33 +96,33 @@ fn drive<T>(work: impl Future<Output = Result<T, CommandFailure>>) -> Result<T, 
     runtime.block_on(work)
 }
 
-fn command(global: Global, command: Command) -> Result<Exit, CommandFailure> {
+fn dispatch_command(global: Global, command: Command) -> Result<Exit, CommandFailure> {
     let g = &global;
     match command {
-        Command::Run => run(g),
+        Command::Run => run_daemon(g),
         Command::Container {
             detect_sidecar: true,
-        } if environment::is_sidecar(&session::sources(g)) => run(g),
-        Command::Container { .. } => drive(container::run_node(g)),
+        } if environment::is_sidecar(&session::config_sources(g)) => run_daemon(g),
+        Command::Container { .. } => run_blocking(container::run_node(g)),
         Command::Status {
             watch: true,
             output,
-        } => drive(reading::watch(g, output.output)),
+        } => run_blocking(reading::watch_status(g, output.output)),
         Command::Status {
             watch: false,
             output,
-        } => drive(reading::show(g, ReportView::Status, output.output)),
+        } => run_blocking(reading::show_report(g, ReportView::Status, output.output)),
         Command::Topology(OutputArg { output }) => {
-            drive(reading::show(g, ReportView::Topology, output))
+            run_blocking(reading::show_report(g, ReportView::Topology, output))
         }
-        Command::Doctor(arguments) => drive(doctor::doctor(g, arguments)),
-        Command::Clock(OutputArg { output }) => drive(reading::clock(g, output)),
+        Command::Doctor(arguments) => run_blocking(doctor::run_doctor(g, arguments)),
+        Command::Clock(OutputArg { output }) => run_blocking(reading::show_clock(g, output)),
         Command::Events {
             since,
             follow,
             output,
-        } => drive(reading::events(g, since, follow, output.output)),
-        Command::Wait { goal, timeout } => drive(wait::wait(g, goal, timeout)),
+        } => run_blocking(reading::show_events(g, since, follow, output.output)),
+        Command::Wait { goal, timeout } => run_blocking(wait::run_wait(g, goal, timeout)),
         Command::Verify {
             tables,
             no_throttle,
@@ -142,20 +144,22 @@ fn command(global: Global, command: Command) -> Result<Exit, CommandFailure> {
                 from,
                 resume,
             };
-            drive(verify::run_verify(g, request, output.output))
+            run_blocking(verify::run_verify(g, request, output.output))
         }
         Command::Backup(BackupCommand::Restore(command)) => {
             log_to_stderr(g)?;
             restore::run_command(g, command)
         }
-        Command::Backup(BackupCommand::Keep(command)) => drive(backup::run_backup(g, command)),
+        Command::Backup(BackupCommand::Keep(command)) => {
+            run_blocking(backup::run_backup(g, command))
+        }
         Command::Cluster(ClusterCommand::Restart { all }) => {
-            drive(config::restart::restart(g, all))
+            run_blocking(config::restart::restart_cluster(g, all))
         }
         Command::Cluster(ClusterCommand::RotateKeys { force, routine, ca }) => {
             let ca = ca.as_deref().map(acting::ca_text).transpose()?;
             let act = Act::RotateKeys { force, routine, ca };
-            drive(acting::act(g, act, Output::Text))
+            run_blocking(acting::run_act(g, act, Output::Text))
         }
         Command::Cluster(ClusterCommand::Restore {
             past,
@@ -170,55 +174,59 @@ fn command(global: Global, command: Command) -> Result<Exit, CommandFailure> {
             restore::run_cluster_restore(g, &past, join, yes)
         }
         Command::Dump => restore::run_dump(g),
-        Command::Conflict(command) => conflict(g, command),
-        Command::Node(command) => node(g, command),
+        Command::Conflict(command) => run_conflict_command(g, command),
+        Command::Node(command) => run_node_command(g, command),
         Command::Home(args::HomeCommand::Move { node }) => {
-            drive(acting::act(g, Act::HomeMove { node }, Output::Text))
+            run_blocking(acting::run_act(g, Act::HomeMove { node }, Output::Text))
         }
-        Command::Bootstrap(arguments) => drive(bootstrap(g, arguments)),
-        Command::Config(command) => config::config(g, command),
-        Command::Connection(OutputArg { output }) => {
-            drive(acting::act(g, Act::Config(ConfigAct::Connection), output))
-        }
-        Command::Token(command) => drive(acting::token(g, command)),
-        Command::Sequences(command) => drive(acting::sequences(g, command)),
+        Command::Bootstrap(arguments) => run_blocking(run_bootstrap_command(g, arguments)),
+        Command::Config(command) => config::run_config(g, command),
+        Command::Connection(OutputArg { output }) => run_blocking(acting::run_act(
+            g,
+            Act::Config(ConfigAct::Connection),
+            output,
+        )),
+        Command::Token(command) => run_blocking(acting::run_token(g, command)),
+        Command::Sequences(command) => run_blocking(acting::run_sequences(g, command)),
         Command::Schema(SchemaCommand::Log { limit, output }) => {
-            drive(acting::act(g, Act::SchemaLog { limit }, output.output))
+            run_blocking(acting::run_act(g, Act::SchemaLog { limit }, output.output))
         }
         Command::Schema(SchemaCommand::Check(OutputArg { output })) => {
-            drive(acting::act(g, Act::SchemaCheck, output))
+            run_blocking(acting::run_act(g, Act::SchemaCheck, output))
         }
-        Command::Schema(SchemaCommand::AllowWithout { node }) => drive(acting::act(
+        Command::Schema(SchemaCommand::AllowWithout { node }) => run_blocking(acting::run_act(
             g,
             Act::SchemaAllowWithout { node },
             Output::Text,
         )),
         Command::Upgrade(UpgradeCommand::Check { database, output }) => {
-            upgrade::check(&database, output.output)
+            upgrade::run_check(&database, output.output)
         }
-        Command::CloudInit(CloudInitCommand::Render(arguments)) => cloud_init::render(&arguments),
-        Command::Image(command) => local::image(g, command),
-        Command::Completion { shell } => local::completion(shell),
-        Command::Man { dir } => local::man(dir.as_deref()),
+        Command::CloudInit(CloudInitCommand::Render(arguments)) => {
+            cloud_init::render_user_data(&arguments)
+        }
+        Command::Image(command) => local::run_image(g, command),
+        Command::Completion { shell } => local::print_completion(shell),
+        Command::Man { dir } => local::write_man_pages(dir.as_deref()),
         Command::Provision { before_start } => {
             log_to_stderr(g)?;
             match before_start {
                 Some(instance) => local::before_start(g, &instance),
-                None => local::provision(g),
+                None => local::run_provision(g),
             }
         }
         Command::Demo(arguments) => {
             log_to_stderr(g)?;
-            drive(demo(arguments))
+            run_blocking(run_demo(arguments))
         }
     }
 }
 
 /// `node`
-fn node(global: &Global, command: NodeCommand) -> Result<Exit, CommandFailure> {
+fn run_node_command(global: &Global, command: NodeCommand) -> Result<Exit, CommandFailure> {
     let act = match command {
         NodeCommand::List(OutputArg { output }) => {
-            return drive(reading::show(global, ReportView::Nodes, output));
+            return run_blocking(reading::show_report(global, ReportView::Nodes, output));
         }
         NodeCommand::Leave { force } => Act::Leave { force },
         NodeCommand::Remove {
@@ -232,7 +240,7 @@ fn node(global: &Global, command: NodeCommand) -> Result<Exit, CommandFailure> {
         },
         NodeCommand::Reinit { node } => Act::Rejoin { node },
         NodeCommand::Restart { force } => {
-            return drive(config::restart::restart_this_node(global, force));
+            return run_blocking(config::restart::restart_this_node(global, force));
         }
         NodeCommand::AllowWithoutModule => Act::Config(ConfigAct::AllowWithoutModule),
         NodeCommand::Drain { before_stop } => {
@@ -244,22 +252,24 @@ fn node(global: &Global, command: NodeCommand) -> Result<Exit, CommandFailure> {
             Act::Drain
         }
     };
-    drive(acting::act(global, act, Output::Text))
+    run_blocking(acting::run_act(global, act, Output::Text))
 }
 
 /// `conflict`
-fn conflict(global: &Global, command: ConflictCommand) -> Result<Exit, CommandFailure> {
+fn run_conflict_command(global: &Global, command: ConflictCommand) -> Result<Exit, CommandFailure> {
     match command {
-        ConflictCommand::List(arguments) => drive(conflicts::conflicts(global, arguments)),
+        ConflictCommand::List(arguments) => {
+            run_blocking(conflicts::run_conflicts(global, arguments))
+        }
         ConflictCommand::Incident(command) => {
             let (act, output) = command.into_act();
-            drive(acting::act(global, act, output))
+            run_blocking(acting::run_act(global, act, output))
         }
         ConflictCommand::Purge(conflicts::PurgeArgs {
             older_than,
             dry_run,
             output,
-        }) => drive(acting::act(
+        }) => run_blocking(acting::run_act(
             global,
             Act::Purge {
                 older_than,
@@ -273,7 +283,7 @@ fn conflict(global: &Global, command: ConflictCommand) -> Result<Exit, CommandFa
                 conflict,
                 apply_remote,
             };
-            drive(acting::act(global, decide, Output::Text))
+            run_blocking(acting::run_act(global, decide, Output::Text))
         }
         ConflictCommand::SkipTransaction {
             node,
@@ -281,22 +291,25 @@ fn conflict(global: &Global, command: ConflictCommand) -> Result<Exit, CommandFa
             output,
         } => {
             let skip = Act::SkipTransaction { node, transaction };
-            drive(acting::act(global, skip, output.output))
+            run_blocking(acting::run_act(global, skip, output.output))
         }
     }
 }
 
 /// `bootstrap`
-async fn bootstrap(global: &Global, arguments: BootstrapArgs) -> Result<Exit, CommandFailure> {
+async fn run_bootstrap_command(
+    global: &Global,
+    arguments: BootstrapArgs,
+) -> Result<Exit, CommandFailure> {
     match arguments.command {
-        Some(BootstrapCommand::Vote(command)) => acting::vote(global, command).await,
-        None => acting::bootstrap(global, arguments.voted_for, arguments.yes).await,
+        Some(BootstrapCommand::Vote(command)) => acting::run_vote(global, command).await,
+        None => acting::run_bootstrap(global, arguments.voted_for, arguments.yes).await,
     }
 }
 
 /// `run`
-fn run(global: &Global) -> Result<Exit, CommandFailure> {
-    let loaded = session::load(global)?;
+fn run_daemon(global: &Global) -> Result<Exit, CommandFailure> {
+    let loaded = session::load_config(global)?;
     let level = match global.verbose {
         0 => None,
         1 => Some(LevelFilter::Debug),
@@ -310,7 +323,12 @@ fn run(global: &Global) -> Result<Exit, CommandFailure> {
     for warning in &loaded.warnings {
         log::warn!("{warning}");
     }
-    match daemon::run(&session::sources(global), loaded, level, &Systemd::new()) {
+    match daemon::run(
+        &session::config_sources(global),
+        loaded,
+        level,
+        &Systemd::new(),
+    ) {
         Ok(()) => Ok(Exit::Ok),
         // systemd does not start it again then: see RestartPreventExitStatus= in the unit.
         Err(error) if error.is::<daemon::Misconfigured>() => Err(CommandFailure::new(
@@ -322,16 +340,16 @@ fn run(global: &Global) -> Result<Exit, CommandFailure> {
 }
 
 /// `demo`
-async fn demo(arguments: DemoArgs) -> Result<Exit, CommandFailure> {
+async fn run_demo(arguments: DemoArgs) -> Result<Exit, CommandFailure> {
     match arguments.command {
-        None => demo::demo(arguments.nodes).await?,
+        None => demo::run_interactive(arguments.nodes).await?,
         Some(DemoCommand::Up { nodes, dir, output }) => {
-            demo::up(nodes, dir.as_deref(), output.output == Output::Json).await?;
+            demo::run_up(nodes, dir.as_deref(), output.output == Output::Json).await?;
         }
         Some(DemoCommand::Add { dir, output }) => {
-            demo::add(&dir, output.output == Output::Json).await?;
+            demo::run_add(&dir, output.output == Output::Json).await?;
         }
-        Some(DemoCommand::Down { dir }) => demo::down(&dir).await?,
+        Some(DemoCommand::Down { dir }) => demo::run_down(&dir).await?,
     }
     Ok(Exit::Ok)
 }

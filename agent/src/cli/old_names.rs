@@ -13,7 +13,7 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 pub const REPORTED: &str = "PGAA_OLD_NAMES_REPORTED";
 
 /// Prints the notice about an old name on standard error.
-pub fn report(notice: &impl Display) {
+pub fn print_notice(notice: &impl Display) {
     if std::env::var_os(REPORTED).is_none() {
         let _ = writeln!(std::io::stderr(), "pgaa-agent: {notice}");
     }
@@ -21,10 +21,10 @@ pub fn report(notice: &impl Display) {
 
 /// Replaces the old names in `arguments`, which start with the program's name. Returns one line for the
 /// user if there were any.
-pub fn translate(program: &Command, arguments: &mut Vec<OsString>) -> Option<String> {
+pub fn translate_arguments(program: &Command, arguments: &mut Vec<OsString>) -> Option<String> {
     let mut changes = Vec::new();
     for (old, current) in NameKind::Command.rows() {
-        if let Some(rewritten) = rewrite(program, arguments, old, current) {
+        if let Some(rewritten) = rewrite_arguments(program, arguments, old, current) {
             *arguments = rewritten;
             changes.push(format!("\"{old}\" is now \"{current}\""));
         }
@@ -33,14 +33,14 @@ pub fn translate(program: &Command, arguments: &mut Vec<OsString>) -> Option<Str
 }
 
 /// Applies one row of the table, if it matches.
-fn rewrite(
+fn rewrite_arguments(
     program: &Command,
     arguments: &[OsString],
     old: &str,
     current: &str,
 ) -> Option<Vec<OsString>> {
-    let (old_words, old_flag) = split(old);
-    let (new_words, new_flag) = split(current);
+    let (old_words, old_flag) = split_name(old);
+    let (new_words, new_flag) = split_name(current);
     let (flags, mut words) = flags_and_words(program, arguments);
     let help = arguments[*words.first()?] == "help";
     if help {
@@ -72,7 +72,7 @@ fn rewrite(
 }
 
 /// The words of a command in the table, and its flag.
-fn split(name: &str) -> (Vec<&str>, Option<&str>) {
+fn split_name(name: &str) -> (Vec<&str>, Option<&str>) {
     let mut words: Vec<&str> = name.split(' ').collect();
     let flag = words.pop_if(|word| word.starts_with("--"));
     (words, flag)
@@ -114,7 +114,7 @@ fn takes_value(command: &Command, argument: &OsStr) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::help::program;
+    use crate::cli::help::grouped_command;
 
     fn arguments(line: &str) -> Vec<OsString> {
         format!("pgaa-agent {line}")
@@ -155,9 +155,12 @@ mod tests {
             ),
         ] {
             let mut line = arguments(old);
-            assert!(translate(&program(), &mut line).is_some(), "{old}");
+            assert!(
+                translate_arguments(&grouped_command(), &mut line).is_some(),
+                "{old}"
+            );
             assert_eq!(line, arguments(current));
-            program().try_get_matches_from(line).unwrap();
+            grouped_command().try_get_matches_from(line).unwrap();
         }
     }
 
@@ -176,7 +179,11 @@ mod tests {
             "backup diff --stanza --write-back t",
         ] {
             let mut line = arguments(text);
-            assert_eq!(translate(&program(), &mut line), None, "{text}");
+            assert_eq!(
+                translate_arguments(&grouped_command(), &mut line),
+                None,
+                "{text}"
+            );
             assert_eq!(line, arguments(text));
         }
     }

@@ -3,8 +3,8 @@
 use super::args::{Global, Output};
 use super::exit::{CommandFailure, Exit};
 use super::render::{Page, clock, members, outcome, status, topology};
-use super::session::connect;
-use super::terminal::{page, print, redraw};
+use super::session::connect_to_agent;
+use super::terminal::{new_page, print_text, redraw_screen};
 use crate::clock::Clocks;
 use crate::control::client::Client;
 use crate::renamed;
@@ -28,15 +28,15 @@ pub enum ReportView {
 
 /// The fields that every version of the report has.
 #[derive(Deserialize)]
-struct Essence {
+struct StableFields {
     schema_version: u32,
     health: Health,
 }
 
 /// Reads a report, or says that this program is too old for it.
-pub fn read(json: &str) -> Result<StatusReport, CommandFailure> {
+pub fn parse_report(json: &str) -> Result<StatusReport, CommandFailure> {
     serde_json::from_str(json).map_err(|error| {
-        let version = serde_json::from_str::<Essence>(json).map(|e| e.schema_version);
+        let version = serde_json::from_str::<StableFields>(json).map(|e| e.schema_version);
         let text = match version {
             Ok(version) if version != SCHEMA_VERSION => format!(
                 "the agent speaks version {version} of the report, this program version \
@@ -53,21 +53,21 @@ pub fn read(json: &str) -> Result<StatusReport, CommandFailure> {
     })
 }
 
-fn draw(view: ReportView, report: &StatusReport) -> String {
-    let mut page = page();
+fn render_view(view: ReportView, report: &StatusReport) -> String {
+    let mut page = new_page();
     match view {
-        ReportView::Status => status::write(&mut page, report),
+        ReportView::Status => status::write_report(&mut page, report),
         ReportView::Nodes => members::write_long(&mut page, report),
-        ReportView::Clock => clock::write(&mut page, report),
+        ReportView::Clock => clock::write_report(&mut page, report),
         ReportView::Topology => {
-            page.heading("EDGES", &topology::summary(report));
-            status::legend(&mut page);
-            topology::write(&mut page, report);
-            if let Some(held) = topology::retained(report) {
+            page.heading("EDGES", &topology::edge_summary(report));
+            status::write_legend(&mut page);
+            topology::write_matrix(&mut page, report);
+            if let Some(held) = topology::retained_summary(report) {
                 let text = format!("WAL is retained: {held}");
                 page.paragraph("  ", super::render::Tint::Plain, &text);
             }
-            for text in topology::differing(report, |_| true) {
+            for text in topology::describe_differing(report, |_| true) {
                 page.paragraph("  ", super::render::Tint::Plain, &text);
             }
         }
@@ -76,24 +76,24 @@ fn draw(view: ReportView, report: &StatusReport) -> String {
 }
 
 /// `status`, `nodes` and `topology`.
-pub async fn show(
+pub async fn show_report(
     global: &Global,
     view: ReportView,
     output: Output,
 ) -> Result<Exit, CommandFailure> {
-    let json = connect(global).await?.status().await?;
-    tell(&json, view, output)
+    let json = connect_to_agent(global).await?.status().await?;
+    print_report(&json, view, output)
 }
 
-fn tell(json: &str, view: ReportView, output: Output) -> Result<Exit, CommandFailure> {
+fn print_report(json: &str, view: ReportView, output: Output) -> Result<Exit, CommandFailure> {
     let health = match output {
         Output::Json => {
-            print(&format!("{}\n", renamed::json::status(json)))?;
-            serde_json::from_str::<Essence>(json).map_or(Health::Ok, |essence| essence.health)
+            print_text(&format!("{}\n", renamed::json::extend_status(json)))?;
+            serde_json::from_str::<StableFields>(json).map_or(Health::Ok, |essence| essence.health)
         }
         Output::Text => {
-            let report = read(json)?;
-            print(&draw(view, &report))?;
+            let report = parse_report(json)?;
+            print_text(&render_view(view, &report))?;
             report.health
         }
     };
@@ -106,12 +106,12 @@ fn tell(json: &str, view: ReportView, output: Output) -> Result<Exit, CommandFai
 }
 
 /// `clock`: of the report, what concerns clocks.
-pub async fn clock(global: &Global, output: Output) -> Result<Exit, CommandFailure> {
-    let json = connect(global).await?.status().await?;
+pub async fn show_clock(global: &Global, output: Output) -> Result<Exit, CommandFailure> {
+    let json = connect_to_agent(global).await?.status().await?;
     if output == Output::Text {
-        return tell(&json, ReportView::Clock, output);
+        return print_report(&json, ReportView::Clock, output);
     }
-    let report = read(&json)?;
+    let report = parse_report(&json)?;
     let members: Vec<_> = report
         .members
         .iter()
@@ -122,20 +122,20 @@ pub async fn clock(global: &Global, output: Output) -> Result<Exit, CommandFailu
         "answered_by": report.answered_by,
         "members": members,
         "clock": report.clock,
-        "findings": clock::findings(&report).collect::<Vec<_>>(),
+        "findings": clock::clock_findings(&report).collect::<Vec<_>>(),
     });
-    print(&format!("{document}\n"))?;
+    print_text(&format!("{document}\n"))?;
     Ok(Exit::Ok)
 }
 
 /// `status --watch`: until it is interrupted. On a terminal it outlives a restart of the agent.
-pub async fn watch(global: &Global, output: Output) -> Result<Exit, CommandFailure> {
+pub async fn watch_status(global: &Global, output: Output) -> Result<Exit, CommandFailure> {
     let redrawing = output == Output::Text && std::io::IsTerminal::is_terminal(&std::io::stdout());
     if redrawing {
-        print("\x1b[2J")?;
+        print_text("\x1b[2J")?;
     }
     loop {
-        let failure = match follow(global, output).await {
+        let failure = match follow_status(global, output).await {
             Ok(()) => CommandFailure::new(Exit::Unreachable, "the agent has ended"),
             Err(failure) => failure,
         };
@@ -143,31 +143,31 @@ pub async fn watch(global: &Global, output: Output) -> Result<Exit, CommandFailu
         if !redrawing || !passing {
             return Err(failure);
         }
-        redraw(&format!("{failure}\n"))?;
+        redraw_screen(&format!("{failure}\n"))?;
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
 }
 
-async fn follow(global: &Global, output: Output) -> Result<(), CommandFailure> {
-    let mut client = connect(global).await?;
+async fn follow_status(global: &Global, output: Output) -> Result<(), CommandFailure> {
+    let mut client = connect_to_agent(global).await?;
     let mut documents = client.watch_status().await?;
     while let Some(json) = client.next(&mut documents).await? {
         match output {
-            Output::Json => print(&format!("{}\n", renamed::json::status(&json)))?,
-            Output::Text => redraw(&draw(ReportView::Status, &read(&json)?))?,
+            Output::Json => print_text(&format!("{}\n", renamed::json::extend_status(&json)))?,
+            Output::Text => redraw_screen(&render_view(ReportView::Status, &parse_report(&json)?))?,
         }
     }
     Ok(())
 }
 
 /// `events`.
-pub async fn events(
+pub async fn show_events(
     global: &Global,
     since: Option<Duration>,
     follow: bool,
     output: Output,
 ) -> Result<Exit, CommandFailure> {
-    let mut client = connect(global).await?;
+    let mut client = connect_to_agent(global).await?;
     let now_ms = Clocks::start().wall().0;
     let since_ms = since.map_or(0, |since| {
         now_ms.saturating_sub(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
@@ -177,18 +177,18 @@ pub async fn events(
     while let Some(json) = client.next(&mut documents).await? {
         some = true;
         match output {
-            Output::Json => print(&format!("{}\n", renamed::json::event(&json)))?,
-            Output::Text => print(&event(&client, &json)?)?,
+            Output::Json => print_text(&format!("{}\n", renamed::json::extend_event(&json)))?,
+            Output::Text => print_text(&render_event(&client, &json)?)?,
         }
     }
     if !some && output == Output::Text {
-        print("no events in that time; pgaa-agent status shows the current state\n")?;
+        print_text("no events in that time; pgaa-agent status shows the current state\n")?;
     }
     Ok(Exit::Ok)
 }
 
-fn event(client: &Client, json: &str) -> Result<String, CommandFailure> {
-    let mut page: Page = page();
-    outcome::event(&mut page, &client.read_event(json)?);
+fn render_event(client: &Client, json: &str) -> Result<String, CommandFailure> {
+    let mut page: Page = new_page();
+    outcome::write_event(&mut page, &client.read_event(json)?);
     Ok(page.into_text())
 }

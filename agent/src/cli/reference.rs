@@ -1,6 +1,6 @@
 //! docs/reference.md: written from the program itself, so that it is never older.
 
-use super::help::program;
+use super::help::grouped_command;
 use crate::config::default_words;
 use crate::config::keys::{KEYS, KeyKind};
 use crate::events::EventKind;
@@ -33,7 +33,7 @@ fn is_output(of: &Arg) -> bool {
     of.get_long() == Some("output") && of.get_short() == Some('o')
 }
 
-fn argument(of: &Arg) -> Option<(String, String)> {
+fn describe_argument(of: &Arg) -> Option<(String, String)> {
     if of.is_hide_set()
         || of.is_global_set()
         || is_output(of)
@@ -109,13 +109,13 @@ fn argument_list(
     }
 }
 
-fn commands(text: &mut String, command: &Command, parent: &str, described: &mut Described) {
+fn write_commands(text: &mut String, command: &Command, parent: &str, described: &mut Described) {
     for one in command
         .get_subcommands()
         .filter(|one| one.get_name() != "help")
     {
         let path = format!("{parent} {}", one.get_name());
-        let arguments: Vec<_> = one.get_arguments().filter_map(argument).collect();
+        let arguments: Vec<_> = one.get_arguments().filter_map(describe_argument).collect();
         if !one.has_subcommands() || !arguments.is_empty() {
             let about = one.get_long_about().or(one.get_about());
             let about = about.map(ToString::to_string).unwrap_or_default();
@@ -127,11 +127,11 @@ fn commands(text: &mut String, command: &Command, parent: &str, described: &mut 
             let _ = write!(text, "\n### {path}\n\n{about}{json}\n");
             argument_list(text, arguments, &path, described);
         }
-        commands(text, one, &path, described);
+        write_commands(text, one, &path, described);
     }
 }
 
-fn settings(text: &mut String) {
+fn write_settings(text: &mut String) {
     *text += "\n## Settings\n\n`pgaa-agent config sample` prints them as a file. Numbers are integers, paths are absolute, and lists hold strings.\n";
     let mut section = "";
     for key in KEYS {
@@ -169,7 +169,7 @@ fn status_codes(text: &mut String) {
     );
 }
 
-fn events(text: &mut String) {
+fn write_events(text: &mut String) {
     *text += "\n## Events\n\n`pgaa-agent events` shows them, and the agent logs them.\n\n";
     for kind in EventKind::iter() {
         let severity = format!("{:?}", kind.severity()).to_lowercase();
@@ -187,7 +187,7 @@ fn old_names(text: &mut String) {
     }
 }
 
-fn docs(page: &str) -> PathBuf {
+fn docs_path(page: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("../docs")
         .join(page)
@@ -196,12 +196,17 @@ fn docs(page: &str) -> PathBuf {
 #[test]
 fn the_reference_is_that_of_this_program() {
     let mut text = HEAD.to_owned();
-    commands(&mut text, &program(), "pgaa-agent", &mut Described::new());
-    settings(&mut text);
+    write_commands(
+        &mut text,
+        &grouped_command(),
+        "pgaa-agent",
+        &mut Described::new(),
+    );
+    write_settings(&mut text);
     status_codes(&mut text);
-    events(&mut text);
+    write_events(&mut text);
     old_names(&mut text);
-    let page = docs("reference.md");
+    let page = docs_path("reference.md");
     if std::env::var_os("PGAA_WRITE_REFERENCE").is_some() {
         fs::write(&page, &text).unwrap();
     }
@@ -213,7 +218,7 @@ fn the_reference_is_that_of_this_program() {
 
 #[test]
 fn every_problem_that_status_reports_is_in_the_documentation() {
-    let page = fs::read_to_string(docs("troubleshooting.md")).unwrap();
+    let page = fs::read_to_string(docs_path("troubleshooting.md")).unwrap();
     let missing: Vec<FindingCode> = FindingCode::iter()
         .filter(|code| !page.contains(&format!("`{code}`")))
         .collect();

@@ -18,7 +18,7 @@ pub fn is_container() -> bool {
 
 /// The layers that the arguments choose.
 #[must_use]
-pub fn sources(global: &Global) -> Sources {
+pub fn config_sources(global: &Global) -> Sources {
     let root = Path::new("/");
     let sources = match (&global.config, &global.config_dir) {
         (Some(file), _) => Sources::single(file),
@@ -29,11 +29,11 @@ pub fn sources(global: &Global) -> Sources {
 }
 
 /// The configuration that counts, checked. Old names in it are reported on standard error.
-pub fn load(global: &Global) -> Result<Loaded, CommandFailure> {
-    let sources = sources(global);
+pub fn load_config(global: &Global) -> Result<Loaded, CommandFailure> {
+    let sources = config_sources(global);
     let loaded = config::load(&sources, &MachineFacts::of_machine(&sources))?;
     for notice in loaded.merged.old_names() {
-        old_names::report(notice);
+        old_names::print_notice(notice);
     }
     Ok(loaded)
 }
@@ -41,7 +41,7 @@ pub fn load(global: &Global) -> Result<Loaded, CommandFailure> {
 /// Where to look for the agent. The configuration is read only when it was named, or when there
 /// is no socket in the usual place: `status` shall not wait for files it doesn't need.
 #[must_use]
-pub fn sockets(global: &Global) -> Sockets {
+pub fn agent_sockets(global: &Global) -> Sockets {
     if let Some(path) = &global.socket {
         return Sockets::One(path.clone());
     }
@@ -51,7 +51,7 @@ pub fn sockets(global: &Global) -> Sockets {
         return Sockets::Directory(usual.to_owned());
     }
     // A configuration that is wrong elsewhere may still tell where the agent is.
-    let (merged, _) = Merged::read_all(&sources(global));
+    let (merged, _) = Merged::read_all(&config_sources(global));
     Sockets::Directory(
         merged
             .path("paths.run_dir")
@@ -60,6 +60,6 @@ pub fn sockets(global: &Global) -> Sockets {
 }
 
 /// Connects to the agent that is meant.
-pub async fn connect(global: &Global) -> Result<Client, CommandFailure> {
-    Ok(Client::connect(&sockets(global)).await?)
+pub async fn connect_to_agent(global: &Global) -> Result<Client, CommandFailure> {
+    Ok(Client::connect(&agent_sockets(global)).await?)
 }

@@ -10,7 +10,7 @@ const COLUMNS_OTHERWISE: usize = 100;
 
 /// An empty page for standard output.
 #[must_use]
-pub fn page() -> Page {
+pub fn new_page() -> Page {
     let terminal = io::stdout().is_terminal();
     let seen = terminal.then(terminal_size).flatten();
     let columns = seen.map(|(Width(columns), _)| usize::from(columns));
@@ -27,16 +27,16 @@ fn colour_is_wanted() -> bool {
 }
 
 /// Writes text to standard output.
-pub fn print(text: &str) -> io::Result<()> {
+pub fn print_text(text: &str) -> io::Result<()> {
     let mut out = io::stdout().lock();
     out.write_all(text.as_bytes())?;
     out.flush()
 }
 
 /// Writes a page over the one before. Lines are cleared one by one, so that nothing flickers.
-pub fn redraw(text: &str) -> io::Result<()> {
+pub fn redraw_screen(text: &str) -> io::Result<()> {
     if !io::stdout().is_terminal() {
-        return print(&format!("{text}\n"));
+        return print_text(&format!("{text}\n"));
     }
-    print(&format!("\x1b[H{}\x1b[J", text.replace('\n', "\x1b[K\n")))
+    print_text(&format!("\x1b[H{}\x1b[J", text.replace('\n', "\x1b[K\n")))
 }

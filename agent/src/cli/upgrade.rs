@@ -2,13 +2,13 @@
 
 use super::args::Output;
 use super::exit::{CommandFailure, Exit};
-use super::render::clean;
-use super::terminal::print;
+use super::render::sanitize_text;
+use super::terminal::print_text;
 use crate::postgres::instance::upgrade_check::{Trial, try_structure};
 use std::fmt::Write;
 
 /// `upgrade check`
-pub fn check(database: &str, output: Output) -> Result<Exit, CommandFailure> {
+pub fn run_check(database: &str, output: Output) -> Result<Exit, CommandFailure> {
     let trial = try_structure(database)?;
     let text = match output {
         Output::Json => format!(
@@ -17,7 +17,7 @@ pub fn check(database: &str, output: Output) -> Result<Exit, CommandFailure> {
         ),
         Output::Text => in_words(&trial),
     };
-    print(&text)?;
+    print_text(&text)?;
     Ok(match trial.problems.is_empty() {
         true => Exit::Ok,
         false => Exit::Degraded,
@@ -32,7 +32,7 @@ fn in_words(trial: &Trial) -> String {
         problems,
         ..
     } = trial;
-    let database = clean(database);
+    let database = sanitize_text(database);
     if problems.is_empty() {
         return format!(
             "The structure of {database} (PostgreSQL {from}) works on PostgreSQL {to}.\n"
@@ -44,8 +44,8 @@ fn in_words(trial: &Trial) -> String {
         let _ = writeln!(
             text,
             "  {}\n      {}",
-            clean(&problem.object),
-            clean(&problem.reason)
+            sanitize_text(&problem.object),
+            sanitize_text(&problem.reason)
         );
     }
     text += "\nThe first problem may cause others. Install what is missing here, or change the database, and check again.\n";

@@ -2,9 +2,9 @@
 
 use super::args::{Global, Output};
 use super::exit::{CommandFailure, Exit};
-use super::render::{clean, verify as render};
-use super::session::connect;
-use super::terminal::{page, print};
+use super::render::{sanitize_text, verify as render};
+use super::session::connect_to_agent;
+use super::terminal::{new_page, print_text};
 use crate::renamed;
 use pgaa_core::verify::{ComparisonReport, ComparisonRequest, ComparisonResult, ComparisonUpdate};
 use std::io::{self, IsTerminal, Write};
@@ -15,7 +15,7 @@ pub async fn run_verify(
     request: ComparisonRequest,
     output: Output,
 ) -> Result<Exit, CommandFailure> {
-    let mut client = connect(global).await?;
+    let mut client = connect_to_agent(global).await?;
     let mut news = client.verify(request).await?;
     let shown = io::stderr().is_terminal();
     loop {
@@ -42,7 +42,7 @@ pub async fn run_verify(
             } if shown => {
                 let text = format!(
                     "table {number} of {tables}: {}, {rows} rows compared, {candidates} to compare again",
-                    clean(&table)
+                    sanitize_text(&table)
                 );
                 let _ = write!(io::stderr(), "\r\x1b[K{text}");
             }
@@ -72,12 +72,12 @@ fn print_report(report: &ComparisonReport, output: Output) -> Result<Exit, Comma
     match output {
         Output::Json => {
             let json = serde_json::to_string(report).map_err(|error| unreadable_answer(&error))?;
-            print(&format!("{}\n", renamed::json::comparison(&json)))?;
+            print_text(&format!("{}\n", renamed::json::extend_comparison(&json)))?;
         }
         Output::Text => {
-            let mut page = page();
+            let mut page = new_page();
             render::write_report(&mut page, report);
-            print(&page.into_text())?;
+            print_text(&page.into_text())?;
         }
     }
     Ok(match report.finding() {

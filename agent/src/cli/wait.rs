@@ -2,9 +2,9 @@
 
 use super::args::{Global, Goal};
 use super::exit::{CommandFailure, Exit};
-use super::reading::read;
-use super::session::connect;
-use super::terminal::print;
+use super::reading::parse_report;
+use super::session::connect_to_agent;
+use super::terminal::print_text;
 use crate::control::Act;
 use pgaa_core::ids::Lsn;
 use pgaa_core::record::EdgeState;
@@ -21,15 +21,24 @@ const NOTICED: Duration = Duration::from_secs(2);
 
 /// Waits. An agent that isn't there yet is waited for as well: this is what scripts call right
 /// after boot.
-pub async fn wait(global: &Global, goal: Goal, time_max: Duration) -> Result<Exit, CommandFailure> {
+pub async fn run_wait(
+    global: &Global,
+    goal: Goal,
+    time_max: Duration,
+) -> Result<Exit, CommandFailure> {
     if time_max.is_zero() {
         return check_once(global, goal).await;
     }
     let mut lacking = "no agent has answered yet".to_owned();
     let mut written = None;
-    match timeout(time_max, until(global, goal, &mut written, &mut lacking)).await {
+    match timeout(
+        time_max,
+        retry_until_reached(global, goal, &mut written, &mut lacking),
+    )
+    .await
+    {
         Ok(Ok(())) => {
-            print(&format!("{}\n", said(goal)))?;
+            print_text(&format!("{}\n", goal_name(goal)))?;
             Ok(Exit::Ok)
         }
         Ok(Err(failure)) => Err(failure),
@@ -45,27 +54,30 @@ pub async fn wait(global: &Global, goal: Goal, time_max: Duration) -> Result<Exi
 
 /// With a time of zero: is it so now?
 async fn check_once(global: &Global, goal: Goal) -> Result<Exit, CommandFailure> {
-    let json = connect(global).await?.status().await?;
-    let outcome = match reached(goal, &read(&json)?) {
+    let json = connect_to_agent(global).await?.status().await?;
+    let outcome = match check_reached(goal, &parse_report(&json)?) {
         Ok(()) if goal == Goal::Repaired => check_repairs(global).await?,
         outcome => outcome,
     };
     if let Err(lacking) = outcome {
-        let text = format!("not {} now: {lacking}; see pgaa-agent status", said(goal));
+        let text = format!(
+            "not {} now: {lacking}; see pgaa-agent status",
+            goal_name(goal)
+        );
         return Err(CommandFailure::new(Exit::TimedOut, text));
     }
-    print(&format!("{}\n", said(goal)))?;
+    print_text(&format!("{}\n", goal_name(goal)))?;
     Ok(Exit::Ok)
 }
 
-async fn until(
+async fn retry_until_reached(
     global: &Global,
     goal: Goal,
     written: &mut Option<Lsn>,
     lacking: &mut String,
 ) -> Result<(), CommandFailure> {
     loop {
-        match attempt(global, goal, written, lacking).await {
+        match watch_connection(global, goal, written, lacking).await {
             Ok(true) => return Ok(()),
             Ok(false) => {}
             Err(failure) if matches!(failure.exit, Exit::Unreachable | Exit::TimedOut) => {
@@ -78,24 +90,24 @@ async fn until(
 }
 
 /// Follows one connection; false when it ended before the goal was reached.
-async fn attempt(
+async fn watch_connection(
     global: &Global,
     goal: Goal,
     written: &mut Option<Lsn>,
     lacking: &mut String,
 ) -> Result<bool, CommandFailure> {
-    let mut client = connect(global).await?;
+    let mut client = connect_to_agent(global).await?;
     if matches!(goal, Goal::Converged | Goal::Repaired) {
         sleep(NOTICED).await;
     }
     let mut documents = client.watch_status().await?;
     while let Some(json) = client.next(&mut documents).await? {
-        let report = read(&json)?;
+        let report = parse_report(&json)?;
         let so = match goal {
             Goal::Converged | Goal::Repaired => {
-                reached(goal, &report).and_then(|()| arrived(&report, written))
+                check_reached(goal, &report).and_then(|()| check_arrived(&report, written))
             }
-            Goal::Ready | Goal::Member | Goal::Left => reached(goal, &report),
+            Goal::Ready | Goal::Member | Goal::Left => check_reached(goal, &report),
         };
         match so {
             Ok(()) if goal == Goal::Repaired => {
@@ -113,7 +125,10 @@ async fn attempt(
 
 /// Asks all members: their records may be older than a conflict. The inner error says what is left.
 async fn check_repairs(global: &Global) -> Result<Result<(), String>, CommandFailure> {
-    let outcome = connect(global).await?.act(Act::CheckRepairs).await?;
+    let outcome = connect_to_agent(global)
+        .await?
+        .act(Act::CheckRepairs)
+        .await?;
     Ok(if outcome.done {
         Ok(())
     } else {
@@ -121,7 +136,7 @@ async fn check_repairs(global: &Global) -> Result<Result<(), String>, CommandFai
     })
 }
 
-fn said(goal: Goal) -> &'static str {
+fn goal_name(goal: Goal) -> &'static str {
     match goal {
         Goal::Ready => "ready",
         Goal::Member => "member",
@@ -132,16 +147,16 @@ fn said(goal: Goal) -> &'static str {
 }
 
 /// Is it so? If not, what is lacking.
-fn reached(goal: Goal, report: &StatusReport) -> Result<(), String> {
+fn check_reached(goal: Goal, report: &StatusReport) -> Result<(), String> {
     let node = &report.node;
     let here = || {
         let waiting = report
             .waiting_on
             .first()
             .map(|w| format!("; waiting on {}", w.text));
-        let (state, because) = (node.state.label(), &node.reason);
+        let (state, reason) = (node.state.label(), &node.reason);
         format!(
-            "this node is {state}: {because}{}",
+            "this node is {state}: {reason}{}",
             waiting.unwrap_or_default()
         )
     };
@@ -157,13 +172,13 @@ fn reached(goal: Goal, report: &StatusReport) -> Result<(), String> {
         Goal::Left => is(node.state == NodeState::Left),
         Goal::Converged | Goal::Repaired => {
             is(node.state == NodeState::Ready && (node.gate_open || report.is_witness()))?;
-            converged(report)
+            check_converged(report)
         }
     }
 }
 
 /// Has each other member applied what this one had written by then? The first report says how much that is.
-fn arrived(report: &StatusReport, written: &mut Option<Lsn>) -> Result<(), String> {
+fn check_arrived(report: &StatusReport, written: &mut Option<Lsn>) -> Result<(), String> {
     let me = report.answered_by.node;
     let own = report.members.iter().find(|member| member.node == me);
     let written = *written.get_or_insert(own.map_or(Lsn(0), |own| own.wal));
@@ -179,7 +194,7 @@ fn arrived(report: &StatusReport, written: &mut Option<Lsn>) -> Result<(), Strin
     })
 }
 
-fn converged(report: &StatusReport) -> Result<(), String> {
+fn check_converged(report: &StatusReport) -> Result<(), String> {
     if let [first, ..] = report.tables.other_schema.as_slice() {
         return Err(format!(
             "a schema change has not arrived on {first}, or on this node"
@@ -229,51 +244,51 @@ mod tests {
     #[test]
     fn goals_are_judged_by_the_report() {
         let mut report = fixture::mesh();
-        assert_eq!(reached(Goal::Ready, &report), Ok(()));
-        assert_eq!(reached(Goal::Member, &report), Ok(()));
-        let lacking = reached(Goal::Left, &report).unwrap_err();
+        assert_eq!(check_reached(Goal::Ready, &report), Ok(()));
+        assert_eq!(check_reached(Goal::Member, &report), Ok(()));
+        let lacking = check_reached(Goal::Left, &report).unwrap_err();
         assert!(
             lacking.starts_with("this node is ready: every subscription"),
             "{lacking}"
         );
         assert_eq!(
-            reached(Goal::Converged, &report).unwrap_err(),
+            check_reached(Goal::Converged, &report).unwrap_err(),
             "node-3 is joining"
         );
         report.members[2].state = Some(NodeState::Ready);
         assert_eq!(
-            reached(Goal::Converged, &report).unwrap_err(),
+            check_reached(Goal::Converged, &report).unwrap_err(),
             "3 of 6 edges replicate"
         );
         for edge in &mut report.edges {
             edge.state = EdgeState::Replicating;
         }
-        let doing = reached(Goal::Converged, &report).unwrap_err();
+        let doing = check_reached(Goal::Converged, &report).unwrap_err();
         assert_eq!(doing, "still to be done: make the slot for node-3");
         report.doing.clear();
-        assert_eq!(reached(Goal::Converged, &report), Ok(()));
+        assert_eq!(check_reached(Goal::Converged, &report), Ok(()));
         report.members[1].compares_lost = true;
         assert_eq!(
-            reached(Goal::Converged, &report).unwrap_err(),
+            check_reached(Goal::Converged, &report).unwrap_err(),
             "node-2 still compares what a removed node may have written last"
         );
         report.edges.pop();
         assert_eq!(
-            reached(Goal::Converged, &report).unwrap_err(),
+            check_reached(Goal::Converged, &report).unwrap_err(),
             "5 of 6 edges replicate"
         );
 
         let mut written = None;
-        assert_eq!(arrived(&report, &mut written), Ok(()));
+        assert_eq!(check_arrived(&report, &mut written), Ok(()));
         written = Some(Lsn(0x2_0000_0000));
         assert_eq!(
-            arrived(&report, &mut written).unwrap_err(),
+            check_arrived(&report, &mut written).unwrap_err(),
             "node-2 still applies what this node has written"
         );
 
         let forming = fixture::forming();
         for goal in [Goal::Ready, Goal::Member, Goal::Converged, Goal::Left] {
-            let lacking = reached(goal, &forming).unwrap_err();
+            let lacking = check_reached(goal, &forming).unwrap_err();
             assert!(
                 lacking.ends_with("waiting on 2 of 3 nodes are there"),
                 "{lacking}"

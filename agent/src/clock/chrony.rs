@@ -19,18 +19,18 @@ const SOURCE_FIELDS: usize = 10;
 const LOCAL_REFERENCE: &str = "7F7F0101";
 
 /// Asks `chronyc`. `now` gives the age of chrony's last reference.
-pub async fn ask(chronyc: &Path, now: Wall) -> Result<SourceReport, ProgramError> {
+pub async fn query_status(chronyc: &Path, now: Wall) -> Result<SourceReport, ProgramError> {
     let arguments = ["-c", "-n", "-m", "tracking", "sources"];
-    parse(&program::run(chronyc, &arguments).await?, now)
+    parse_report(&program::run_checked(chronyc, &arguments).await?, now)
 }
 
 /// Reads the line of `tracking`, and those of `sources` below it.
-pub fn parse(text: &str, now: Wall) -> Result<SourceReport, ProgramError> {
+pub fn parse_report(text: &str, now: Wall) -> Result<SourceReport, ProgramError> {
     let mut lines = text.trim().lines();
-    let report = tracking(lines.next().unwrap_or_default(), now)?;
+    let report = parse_tracking(lines.next().unwrap_or_default(), now)?;
     let mut reachable = None;
     for line in lines {
-        let usable = reaches(line)?;
+        let usable = is_usable_server(line)?;
         reachable = Some(usable || reachable == Some(true));
     }
     Ok(SourceReport {
@@ -41,22 +41,23 @@ pub fn parse(text: &str, now: Wall) -> Result<SourceReport, ProgramError> {
 
 /// Is this a server that chrony takes for right and that has answered one of the last eight
 /// questions? One that lies (`x`), jumps about (`~`) or is silent (`?`) is none.
-fn reaches(line: &str) -> Result<bool, ProgramError> {
+fn is_usable_server(line: &str) -> Result<bool, ProgramError> {
     let fields: Vec<&str> = line.trim().split(',').collect();
     let [_, state, _, _, _, reach, ..] = fields.as_slice() else {
         let text = format!("a source of {} fields", fields.len());
-        return Err(ProgramError::Nonsense(text));
+        return Err(ProgramError::InvalidOutput(text));
     };
     if fields.len() != SOURCE_FIELDS {
         let text = format!("a source of {} fields", fields.len());
-        return Err(ProgramError::Nonsense(text));
+        return Err(ProgramError::InvalidOutput(text));
     }
-    let reach = u32::from_str_radix(reach, 8)
-        .map_err(|_| ProgramError::Nonsense(format!("the reach {reach:?} is no octal number")))?;
+    let reach = u32::from_str_radix(reach, 8).map_err(|_| {
+        ProgramError::InvalidOutput(format!("the reach {reach:?} is no octal number"))
+    })?;
     Ok(reach != 0 && ["*", "+", "-"].contains(state))
 }
 
-fn tracking(line: &str, now: Wall) -> Result<SourceReport, ProgramError> {
+fn parse_tracking(line: &str, now: Wall) -> Result<SourceReport, ProgramError> {
     let fields: Vec<&str> = line.trim().split(',').collect();
     let &[
         id,
@@ -76,11 +77,11 @@ fn tracking(line: &str, now: Wall) -> Result<SourceReport, ProgramError> {
     ] = fields.as_slice()
     else {
         let text = format!("{} fields where there should be {FIELDS}", fields.len());
-        return Err(ProgramError::Nonsense(text));
+        return Err(ProgramError::InvalidOutput(text));
     };
-    let reference_s = number("reference time", reference)?;
+    let reference_s = parse_number("reference time", reference)?;
     // chronyc prints how much the clock has to be moved: what is slow (positive) is behind.
-    let offset_s = -number("system time", offset)?;
+    let offset_s = -parse_number("system time", offset)?;
     let known = [
         "Normal",
         "Insert second",
@@ -88,7 +89,7 @@ fn tracking(line: &str, now: Wall) -> Result<SourceReport, ProgramError> {
         "Not synchronised",
     ];
     if !known.contains(&leap) {
-        return Err(ProgramError::Nonsense(format!(
+        return Err(ProgramError::InvalidOutput(format!(
             "the leap status {leap:?} is unknown"
         )));
     }
@@ -97,17 +98,17 @@ fn tracking(line: &str, now: Wall) -> Result<SourceReport, ProgramError> {
         source: ClockSource::Chrony,
         follows: referenced && leap != "Not synchronised",
         offset_s,
-        root_delay_s: number("root delay", delay)?,
-        root_dispersion_s: number("root dispersion", dispersion)?,
+        root_delay_s: parse_number("root delay", delay)?,
+        root_dispersion_s: parse_number("root dispersion", dispersion)?,
         reference_age_s: referenced.then_some((now.0 as f64 / 1000.0 - reference_s).max(0.0)),
-        update_interval_s: Some(number("update interval", interval)?),
+        update_interval_s: Some(parse_number("update interval", interval)?),
         reachable: None,
     })
 }
 
-fn number(what: &str, text: &str) -> Result<f64, ProgramError> {
+fn parse_number(what: &str, text: &str) -> Result<f64, ProgramError> {
     let number = text.parse().ok().filter(|number: &f64| number.is_finite());
-    number.ok_or_else(|| ProgramError::Nonsense(format!("the {what} {text:?} is no number")))
+    number.ok_or_else(|| ProgramError::InvalidOutput(format!("the {what} {text:?} is no number")))
 }
 
 #[cfg(test)]
@@ -122,7 +123,7 @@ mod tests {
 
     #[test]
     fn a_report_is_read() {
-        let report = parse(GOOD, NOW).unwrap();
+        let report = parse_report(GOOD, NOW).unwrap();
         let expected = SourceReport {
             source: ClockSource::Chrony,
             follows: true,
@@ -138,7 +139,8 @@ mod tests {
 
     #[test]
     fn a_server_that_is_silent_or_lies_is_none() {
-        let with = |sources: &str| parse(&format!("{GOOD}{sources}"), NOW).map(|r| r.reachable);
+        let with =
+            |sources: &str| parse_report(&format!("{GOOD}{sources}"), NOW).map(|r| r.reachable);
         let source = |state: &str, reach: &str| {
             format!("^,{state},10.0.0.1,3,6,{reach},12,0.000001,0.000001,0.000003\n")
         };
@@ -159,18 +161,18 @@ mod tests {
     #[test]
     fn what_follows_nothing_says_so() {
         let unsynchronised = "00000000,,0,0.0,0.0,0.0,0.0,0.0,0.0,0.0,1.0,1.0,0.0,Not synchronised";
-        let report = parse(unsynchronised, NOW).unwrap();
+        let report = parse_report(unsynchronised, NOW).unwrap();
         assert!(!report.follows);
         assert_eq!(report.reference_age_s, None);
         let local = GOOD.replace("0A000001", LOCAL_REFERENCE);
-        assert!(!parse(&local, NOW).unwrap().follows);
+        assert!(!parse_report(&local, NOW).unwrap().follows);
     }
 
     #[test]
     fn hostile_and_truncated_output_is_an_error() {
         for end in 0..GOOD.trim().len() - 1 {
             let cut = &GOOD[..end];
-            assert!(parse(cut, NOW).is_err(), "{cut:?} was taken");
+            assert!(parse_report(cut, NOW).is_err(), "{cut:?} was taken");
         }
         for (from, to) in [
             ("0.000200000", "nan"),
@@ -180,7 +182,7 @@ mod tests {
             ("1795221459.000000000", "1e999"),
         ] {
             let bad = GOOD.replace(from, to);
-            assert!(parse(&bad, NOW).is_err(), "{bad:?} was taken");
+            assert!(parse_report(&bad, NOW).is_err(), "{bad:?} was taken");
         }
     }
 
@@ -196,17 +198,17 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let missing = directory.path().join("no-such-program");
         assert!(matches!(
-            ask(&missing, NOW).await,
+            query_status(&missing, NOW).await,
             Err(ProgramError::Run { .. })
         ));
         let refused = script(directory.path(), "echo '506 Cannot talk to daemon'; exit 1");
         assert!(matches!(
-            ask(&refused, NOW).await,
+            query_status(&refused, NOW).await,
             Err(ProgramError::Refused { .. })
         ));
         let flood = script(directory.path(), "exec yes");
-        assert!(ask(&flood, NOW).await.is_err());
+        assert!(query_status(&flood, NOW).await.is_err());
         let good = script(directory.path(), &format!("echo '{}'", GOOD.trim()));
-        assert!(ask(&good, NOW).await.unwrap().follows);
+        assert!(query_status(&good, NOW).await.unwrap().follows);
     }
 }

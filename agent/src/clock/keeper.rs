@@ -56,7 +56,7 @@ const UNITS: [&str; 3] = [
 
 /// What is missing for the clock to be kept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Unkept {
+pub enum MissingTimeService {
     /// There is no time daemon.
     NotInstalled,
     /// There is one, by this unit, and systemd doesn't start it.
@@ -65,19 +65,19 @@ pub enum Unkept {
     NoServers(&'static str, &'static str),
 }
 
-impl fmt::Display for Unkept {
+impl fmt::Display for MissingTimeService {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let why = "last-update-wins needs synchronized clocks";
         match self {
-            Unkept::NotInstalled => write!(
+            MissingTimeService::NotInstalled => write!(
                 f,
                 "no NTP client is installed, and {why}: apt-get install chrony"
             ),
-            Unkept::NotEnabled(unit) => write!(
+            MissingTimeService::NotEnabled(unit) => write!(
                 f,
                 "the NTP client {unit} is not enabled, and {why}: systemctl enable --now {unit}"
             ),
-            Unkept::NoServers(unit, file) => write!(
+            MissingTimeService::NoServers(unit, file) => write!(
                 f,
                 "/{file} names no server to follow, and {why}: add one, then systemctl restart \
                  {unit}"
@@ -88,25 +88,29 @@ impl fmt::Display for Unkept {
 
 /// What is missing below `root`, if anything is.
 #[must_use]
-pub fn unkept(root: &Path) -> Option<Unkept> {
+pub fn missing_time_service(root: &Path) -> Option<MissingTimeService> {
     let installed = || DAEMONS.iter().filter(|daemon| daemon.is_installed(root));
     let enabled = || installed().filter(|daemon| daemon.is_enabled(root));
     if enabled().any(|daemon| daemon.has_servers(root)) {
         return None;
     }
     let Some(first) = installed().next() else {
-        return Some(Unkept::NotInstalled);
+        return Some(MissingTimeService::NotInstalled);
     };
     Some(match enabled().next() {
-        None => Unkept::NotEnabled(first.unit),
-        Some(daemon) => Unkept::NoServers(daemon.unit, daemon.conf.first().unwrap_or(&"etc")),
+        None => MissingTimeService::NotEnabled(first.unit),
+        Some(daemon) => {
+            MissingTimeService::NoServers(daemon.unit, daemon.conf.first().unwrap_or(&"etc"))
+        }
     })
 }
 
 impl TimeDaemon {
     /// Is there such a unit? One that was masked is a link to nothing that could be started.
     fn is_installed(&self, root: &Path) -> bool {
-        let mut places = UNITS.iter().map(|place| root.join(place).join(self.unit));
+        let mut places = UNITS
+            .iter()
+            .map(|address| root.join(address).join(self.unit));
         let masked = |path: &PathBuf| fs::read_link(path).is_ok_and(|to| to == *"/dev/null");
         !places.clone().any(|path| masked(&path)) && places.any(|path| is_there(&path))
     }
@@ -114,7 +118,7 @@ impl TimeDaemon {
     fn is_enabled(&self, root: &Path) -> bool {
         let places = UNITS
             .iter()
-            .filter_map(|place| fs::read_dir(root.join(place)).ok());
+            .filter_map(|address| fs::read_dir(root.join(address)).ok());
         let directories = places
             .flatten()
             .filter_map(|entry| Some(entry.ok()?.path()));
@@ -124,7 +128,7 @@ impl TimeDaemon {
     }
 
     fn has_servers(&self, root: &Path) -> bool {
-        let files = self.conf.iter().flat_map(|path| files(&root.join(path)));
+        let files = self.conf.iter().flat_map(|path| files_at(&root.join(path)));
         let names = |line: &str| {
             let first = line.split_whitespace().next().unwrap_or_default();
             self.names.contains(&first)
@@ -140,7 +144,7 @@ fn is_there(path: &Path) -> bool {
 }
 
 /// The file itself, or those of a directory.
-fn files(path: &Path) -> Vec<PathBuf> {
+fn files_at(path: &Path) -> Vec<PathBuf> {
     match fs::read_dir(path) {
         Ok(entries) => entries.flatten().map(|entry| entry.path()).collect(),
         Err(_) => vec![path.to_owned()],
@@ -168,22 +172,28 @@ mod tests {
     fn chrony_has_to_be_installed_enabled_and_told_of_servers() {
         let directory = tempfile::tempdir().unwrap();
         let root = directory.path();
-        assert_eq!(unkept(root), Some(Unkept::NotInstalled));
+        assert_eq!(
+            missing_time_service(root),
+            Some(MissingTimeService::NotInstalled)
+        );
         write(root, "lib/systemd/system/chrony.service", "");
         enable(root, "cron.service");
-        assert_eq!(unkept(root), Some(Unkept::NotEnabled("chrony.service")));
+        assert_eq!(
+            missing_time_service(root),
+            Some(MissingTimeService::NotEnabled("chrony.service"))
+        );
         enable(root, "chrony.service");
         let file = "etc/chrony/chrony.conf";
-        let nobody = Some(Unkept::NoServers("chrony.service", file));
-        assert_eq!(unkept(root), nobody);
+        let nobody = Some(MissingTimeService::NoServers("chrony.service", file));
+        assert_eq!(missing_time_service(root), nobody);
         write(root, file, "# server here\nmakestep 1 3\n");
-        assert_eq!(unkept(root), nobody);
+        assert_eq!(missing_time_service(root), nobody);
         write(
             root,
             "run/chrony-dhcp/eth0.sources",
             "server 10.0.0.1 iburst\n",
         );
-        assert_eq!(unkept(root), None);
+        assert_eq!(missing_time_service(root), None);
     }
 
     #[test]
@@ -193,30 +203,33 @@ mod tests {
         write(root, "lib/systemd/system/chrony.service", "");
         write(root, "etc/chrony/chrony.conf", "pool pool.ntp.org iburst\n");
         enable(root, "chrony.service");
-        assert_eq!(unkept(root), None);
+        assert_eq!(missing_time_service(root), None);
         symlink("/dev/null", root.join("etc/systemd/system/chrony.service")).unwrap();
-        assert_eq!(unkept(root), Some(Unkept::NotInstalled));
+        assert_eq!(
+            missing_time_service(root),
+            Some(MissingTimeService::NotInstalled)
+        );
         // timesyncd needs no configuration.
         write(root, "usr/lib/systemd/system/systemd-timesyncd.service", "");
         enable(root, "systemd-timesyncd.service");
-        assert_eq!(unkept(root), None);
+        assert_eq!(missing_time_service(root), None);
     }
 
     #[test]
     fn what_is_said_names_the_command() {
         for (unkept, command) in [
-            (Unkept::NotInstalled, "apt-get install chrony"),
+            (MissingTimeService::NotInstalled, "apt-get install chrony"),
             (
-                Unkept::NotEnabled("a.service"),
+                MissingTimeService::NotEnabled("a.service"),
                 "systemctl enable --now a.service",
             ),
             (
-                Unkept::NoServers("a.service", "etc/a"),
+                MissingTimeService::NoServers("a.service", "etc/a"),
                 "systemctl restart a.service",
             ),
         ] {
-            let said = unkept.to_string();
-            assert!(said.ends_with(command), "{said}");
+            let text = unkept.to_string();
+            assert!(text.ends_with(command), "{text}");
         }
     }
 }

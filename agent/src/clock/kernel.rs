@@ -7,16 +7,16 @@ use pgaa_core::clock::{ClockSource, SourceReport};
 use std::io;
 
 /// Asks the kernel. It needs no privilege.
-pub fn ask() -> io::Result<SourceReport> {
-    let (state, timex) = read()?;
-    Ok(report(state, &timex))
+pub fn query_status() -> io::Result<SourceReport> {
+    let (state, timex) = read_timex()?;
+    Ok(to_report(state, &timex))
 }
 
 #[expect(
     unsafe_code,
     reason = "adjtimex(2) has no safe binding; with modes = 0 it writes to the struct alone"
 )]
-fn read() -> io::Result<(libc::c_int, libc::timex)> {
+fn read_timex() -> io::Result<(libc::c_int, libc::timex)> {
     // SAFETY: timex is plain numbers, for which all-zero bytes are valid; the pointer is to a
     // live, exclusively borrowed value of the type the kernel fills in.
     let (state, timex) = unsafe {
@@ -30,7 +30,7 @@ fn read() -> io::Result<(libc::c_int, libc::timex)> {
     }
 }
 
-fn report(state: libc::c_int, timex: &libc::timex) -> SourceReport {
+fn to_report(state: libc::c_int, timex: &libc::timex) -> SourceReport {
     // adjtimex(2): offset is in ns where STA_NANO is set, else in us; maxerror always in us.
     let unit_s = if timex.status & libc::STA_NANO != 0 {
         1e-9
@@ -57,24 +57,24 @@ mod tests {
 
     #[test]
     fn the_kernel_answers() {
-        let report = ask().unwrap();
+        let report = query_status().unwrap();
         assert_eq!(report.source, ClockSource::Kernel);
         assert!(report.root_dispersion_s.is_finite());
     }
 
     #[test]
     fn units_and_flags_are_read() {
-        let (_, mut timex) = read().unwrap();
+        let (_, mut timex) = read_timex().unwrap();
         timex.offset = -2_000;
         timex.maxerror = 5_000;
         timex.status = libc::STA_NANO;
-        let seen = report(libc::TIME_OK, &timex);
+        let seen = to_report(libc::TIME_OK, &timex);
         assert!(seen.follows);
         assert!(
             (seen.offset_s - 2e-6).abs() < 1e-12 && (seen.root_dispersion_s - 5e-3).abs() < 1e-9
         );
         timex.status = libc::STA_UNSYNC;
-        assert!(!report(libc::TIME_OK, &timex).follows);
-        assert!((report(libc::TIME_OK, &timex).offset_s - 2e-3).abs() < 1e-9);
+        assert!(!to_report(libc::TIME_OK, &timex).follows);
+        assert!((to_report(libc::TIME_OK, &timex).offset_s - 2e-3).abs() < 1e-9);
     }
 }

@@ -9,7 +9,7 @@ mod ntpd_rs;
 mod program;
 mod timesyncd;
 
-pub use keeper::unkept;
+pub use keeper::missing_time_service;
 
 use crate::config::ClockSettings;
 use log::debug;
@@ -76,7 +76,7 @@ impl Clocks {
     /// The raw clock, which nobody sets or slews, and how far the wall clock is ahead of it.
     #[must_use]
     pub fn instants(&self) -> Instants {
-        narrowest(|| self.bracket(), |instants| instants.error_us.into())
+        narrowest_reading(|| self.bracket(), |instants| instants.error_us.into())
     }
 
     /// The wall clock between two looks at the raw one.
@@ -117,7 +117,7 @@ const BRACKET_GOOD_US: i64 = 10;
 const BRACKETS_MAX: usize = 3;
 
 /// Retries a reading of several clocks that was preempted, and returns the one with the smallest error.
-fn narrowest<T>(read: impl Fn() -> T, error_us: impl Fn(&T) -> i64) -> T {
+fn narrowest_reading<T>(read: impl Fn() -> T, error_us: impl Fn(&T) -> i64) -> T {
     let mut best = read();
     for _ in 1..BRACKETS_MAX {
         if error_us(&best) <= BRACKET_GOOD_US {
@@ -139,7 +139,7 @@ fn bracketed_ticks(wall_us: impl Fn() -> i64, read_us: impl Fn(ClockId) -> i64) 
         };
         (ticks, ticks.boot_us.saturating_sub(before_us))
     };
-    narrowest(read, |(_, width_us)| *width_us).0
+    narrowest_reading(read, |(_, width_us)| *width_us).0
 }
 
 /// Microseconds of one of the kernel's clocks; those that are asked for here exist on every Linux
@@ -160,8 +160,8 @@ fn next_multiple(passed: Duration, period: Duration) -> Duration {
 
 /// How good this machine's clock is, by the first source that can be asked: chrony, the other
 /// daemons where they run, and the kernel at last.
-pub async fn sample(settings: &ClockSettings, error_us_max: u64, now: Wall) -> ClockReading {
-    match ask(settings, now).await {
+pub async fn sample_clock(settings: &ClockSettings, error_us_max: u64, now: Wall) -> ClockReading {
+    match query_first_source(settings, now).await {
         Ok(report) => evaluate_report(&report, error_us_max),
         Err(error) => {
             debug!("the kernel doesn't report the state of the clock: {error}");
@@ -170,24 +170,24 @@ pub async fn sample(settings: &ClockSettings, error_us_max: u64, now: Wall) -> C
     }
 }
 
-async fn ask(settings: &ClockSettings, now: Wall) -> io::Result<SourceReport> {
-    match chrony::ask(&settings.chronyc, now).await {
+async fn query_first_source(settings: &ClockSettings, now: Wall) -> io::Result<SourceReport> {
+    match chrony::query_status(&settings.chronyc, now).await {
         Ok(report) => return Ok(report),
         Err(error) => debug!("{error}; another source is asked instead"),
     }
-    if timesyncd::runs() {
-        match timesyncd::ask(now).await {
+    if timesyncd::is_running() {
+        match timesyncd::query_status(now).await {
             Ok(report) => return Ok(report),
             Err(error) => debug!("{error}; another source is asked instead"),
         }
     }
-    if ntpd_rs::runs() {
-        match ntpd_rs::ask().await {
+    if ntpd_rs::is_running() {
+        match ntpd_rs::query_status().await {
             Ok(report) => return Ok(report),
             Err(error) => debug!("{error}; the kernel is asked instead"),
         }
     }
-    kernel::ask()
+    kernel::query_status()
 }
 
 #[cfg(test)]

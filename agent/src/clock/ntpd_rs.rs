@@ -17,18 +17,18 @@ const STRATUM_NONE: f64 = 16.0;
 const RUNS: &str = "/run/ntpd-rs";
 
 /// Is there an ntpd-rs to ask? Asking starts a program.
-pub fn runs() -> bool {
+pub fn is_running() -> bool {
     Path::new(RUNS).is_dir()
 }
 
 /// Asks.
-pub async fn ask() -> Result<SourceReport, ProgramError> {
-    let text = program::run(Path::new("ntp-ctl"), &["status", "-f", "prometheus"]).await?;
-    parse(&text)
+pub async fn query_status() -> Result<SourceReport, ProgramError> {
+    let text = program::run_checked(Path::new("ntp-ctl"), &["status", "-f", "prometheus"]).await?;
+    parse_report(&text)
 }
 
 /// Every value of a metric, with the labels that it stands for.
-fn values<'a>(text: &'a str, name: &str) -> Result<Vec<(&'a str, f64)>, ProgramError> {
+fn metric_values<'a>(text: &'a str, name: &str) -> Result<Vec<(&'a str, f64)>, ProgramError> {
     let mut values = Vec::new();
     for line in text.lines().filter_map(|line| line.strip_prefix(name)) {
         let (labels, value) = match line.chars().next() {
@@ -36,45 +36,46 @@ fn values<'a>(text: &'a str, name: &str) -> Result<Vec<(&'a str, f64)>, ProgramE
             Some(' ') => Some(("", line.trim_start())),
             Some(_) | None => continue,
         }
-        .ok_or_else(|| ProgramError::Nonsense(format!("{name} has no value")))?;
+        .ok_or_else(|| ProgramError::InvalidOutput(format!("{name} has no value")))?;
         let number = value.trim().parse().ok().filter(|n: &f64| n.is_finite());
-        let number = number
-            .ok_or_else(|| ProgramError::Nonsense(format!("{name} is {value:?}, no number")))?;
+        let number = number.ok_or_else(|| {
+            ProgramError::InvalidOutput(format!("{name} is {value:?}, no number"))
+        })?;
         values.push((labels, number));
     }
     Ok(values)
 }
 
-fn one(text: &str, name: &str) -> Result<f64, ProgramError> {
-    let values = values(text, name)?;
+fn first_value(text: &str, name: &str) -> Result<f64, ProgramError> {
+    let values = metric_values(text, name)?;
     let first = values.first().map(|(_, value)| *value);
-    first.ok_or_else(|| ProgramError::Nonsense(format!("ntp-ctl names no {name}")))
+    first.ok_or_else(|| ProgramError::InvalidOutput(format!("ntp-ctl names no {name}")))
 }
 
 /// Reads the metrics.
-pub fn parse(text: &str) -> Result<SourceReport, ProgramError> {
-    let unanswered = values(text, "ntp_source_unanswered_polls")?;
+pub fn parse_report(text: &str) -> Result<SourceReport, ProgramError> {
+    let unanswered = metric_values(text, "ntp_source_unanswered_polls")?;
     let answers: Vec<&str> = unanswered
         .iter()
         .filter(|(_, count)| *count < UNANSWERED_MAX)
         .map(|(labels, _)| *labels)
         .collect();
     // The system's offset is steered to zero; what its best source says is left of it.
-    let uncertain = values(text, "ntp_source_uncertainty_seconds")?;
+    let uncertain = metric_values(text, "ntp_source_uncertainty_seconds")?;
     let best = uncertain
         .iter()
         .filter(|(labels, _)| answers.contains(labels))
         .min_by(|(_, one), (_, other)| one.total_cmp(other));
-    let offsets = values(text, "ntp_source_offset_seconds")?;
+    let offsets = metric_values(text, "ntp_source_offset_seconds")?;
     let offset = best.and_then(|(labels, _)| offsets.iter().find(|(of, _)| of == labels));
-    let stratum = one(text, "ntp_system_stratum")?;
+    let stratum = first_value(text, "ntp_system_stratum")?;
     Ok(SourceReport {
         source: ClockSource::NtpdRs,
         follows: stratum < STRATUM_NONE && !unanswered.is_empty(),
         // What the source is ahead by: then this clock is behind.
         offset_s: offset.map_or(0.0, |(_, offset)| -offset),
-        root_delay_s: one(text, "ntp_system_root_delay_seconds")?,
-        root_dispersion_s: one(text, "ntp_system_root_dispersion_seconds")?,
+        root_delay_s: first_value(text, "ntp_system_root_delay_seconds")?,
+        root_dispersion_s: first_value(text, "ntp_system_root_dispersion_seconds")?,
         reference_age_s: None,
         update_interval_s: None,
         reachable: Some(!answers.is_empty()),
@@ -117,7 +118,7 @@ ntp_source_uncertainty_seconds{name="10.9.9.77:123",address="10.9.9.77:123",id="
 
     #[test]
     fn a_report_is_read() {
-        let report = parse(GOOD).unwrap();
+        let report = parse_report(GOOD).unwrap();
         assert!(report.follows && report.reachable == Some(true));
         // The source is 4.8 us behind: this clock is ahead.
         assert!((report.offset_s - 4.834e-6).abs() < 1e-9, "{report:?}");
@@ -128,9 +129,9 @@ ntp_source_uncertainty_seconds{name="10.9.9.77:123",address="10.9.9.77:123",id="
     #[test]
     fn what_follows_nobody_says_so() {
         let alone = GOOD.replace("ntp_system_stratum 4", "ntp_system_stratum 16");
-        assert!(!parse(&alone).unwrap().follows);
+        assert!(!parse_report(&alone).unwrap().follows);
         let lost = GOOD.replace("id=\"1\"} 0\n", "id=\"1\"} 8\n");
-        assert_eq!(parse(&lost).unwrap().reachable, Some(false));
+        assert_eq!(parse_report(&lost).unwrap().reachable, Some(false));
     }
 
     #[test]
@@ -143,8 +144,11 @@ ntp_source_uncertainty_seconds{name="10.9.9.77:123",address="10.9.9.77:123",id="
             ("id=\"2\"} 8", "id=\"2\""),
         ] {
             assert!(GOOD.contains(from));
-            assert!(parse(&GOOD.replace(from, to)).is_err(), "{to:?} was taken");
+            assert!(
+                parse_report(&GOOD.replace(from, to)).is_err(),
+                "{to:?} was taken"
+            );
         }
-        assert!(parse("").is_err());
+        assert!(parse_report("").is_err());
     }
 }

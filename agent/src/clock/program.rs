@@ -10,7 +10,7 @@ use tokio::process::Command;
 use tokio::time::timeout;
 
 /// Each waits up to a second for its daemon and tries again; a hanging one is left.
-const ASK_TIMEOUT: Duration = Duration::from_secs(3);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// What they say has some hundred bytes and as many for each server; more is something else.
 const OUTPUT_BYTES_MAX: u64 = 64 * 1024;
@@ -28,32 +28,32 @@ pub enum ProgramError {
         why: io::Error,
     },
     /// It took too long.
-    #[error("{program} gave no answer within {} s", ASK_TIMEOUT.as_secs())]
+    #[error("{program} gave no answer within {} s", REQUEST_TIMEOUT.as_secs())]
     TimedOut {
         /// Which.
         program: String,
     },
     /// It ran, and its daemon didn't answer it.
-    #[error("{program} printed {said:?}; does its daemon run?")]
+    #[error("{program} printed {output:?}; does its daemon run?")]
     Refused {
         /// Which.
         program: String,
         /// What it said.
-        said: String,
+        output: String,
     },
     /// The output isn't what its manual describes.
     #[error("the time source's report can't be parsed: {0}")]
-    Nonsense(String),
+    InvalidOutput(String),
 }
 
 /// Runs it, and returns what it said.
-pub async fn run(program: &Path, arguments: &[&str]) -> Result<String, ProgramError> {
+pub async fn run_checked(program: &Path, arguments: &[&str]) -> Result<String, ProgramError> {
     let name = || program.display().to_string();
     let failed = |why| ProgramError::Run {
         program: name(),
         why,
     };
-    let (success, text) = timeout(ASK_TIMEOUT, output(program, arguments))
+    let (success, text) = timeout(REQUEST_TIMEOUT, capture_output(program, arguments))
         .await
         .map_err(|_| ProgramError::TimedOut { program: name() })?
         .map_err(failed)?;
@@ -62,12 +62,12 @@ pub async fn run(program: &Path, arguments: &[&str]) -> Result<String, ProgramEr
     } else {
         Err(ProgramError::Refused {
             program: name(),
-            said: text,
+            output: text,
         })
     }
 }
 
-async fn output(program: &Path, arguments: &[&str]) -> io::Result<(bool, String)> {
+async fn capture_output(program: &Path, arguments: &[&str]) -> io::Result<(bool, String)> {
     let mut child = Command::new(program)
         .args(arguments)
         .env("LC_ALL", "C")

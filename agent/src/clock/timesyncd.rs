@@ -75,19 +75,22 @@ struct Message(
 );
 
 /// Is there a timesyncd to ask? Asking starts a program and wakes the bus.
-pub fn runs() -> bool {
+pub fn is_running() -> bool {
     Path::new(RUNS).is_dir()
 }
 
 /// Asks. `now` gives the age of its server's last answer.
-pub async fn ask(now: Wall) -> Result<SourceReport, ProgramError> {
-    parse(&program::run(Path::new("busctl"), &QUESTION).await?, now)
+pub async fn query_status(now: Wall) -> Result<SourceReport, ProgramError> {
+    parse_report(
+        &program::run_checked(Path::new("busctl"), &QUESTION).await?,
+        now,
+    )
 }
 
 /// Reads what busctl prints of the answer.
-pub fn parse(text: &str, now: Wall) -> Result<SourceReport, ProgramError> {
+pub fn parse_report(text: &str, now: Wall) -> Result<SourceReport, ProgramError> {
     let answer: TimesyncdAnswer = serde_json::from_str(text)
-        .map_err(|error| ProgramError::Nonsense(format!("timesyncd's answer: {error}")))?;
+        .map_err(|error| ProgramError::InvalidOutput(format!("timesyncd's answer: {error}")))?;
     let (Properties {
         poll_interval,
         message,
@@ -107,16 +110,18 @@ pub fn parse(text: &str, now: Wall) -> Result<SourceReport, ProgramError> {
             reachable: None,
         });
     }
-    heard(&message, now)
+    report_from_message(&message, now)
         .map(|report| SourceReport {
             update_interval_s,
             ..report
         })
-        .ok_or_else(|| ProgramError::Nonsense("timesyncd reports impossible timestamps".to_owned()))
+        .ok_or_else(|| {
+            ProgramError::InvalidOutput("timesyncd reports impossible timestamps".to_owned())
+        })
 }
 
 /// What follows from an answer; `None` where its times can't be.
-fn heard(message: &Message, now: Wall) -> Option<SourceReport> {
+fn report_from_message(message: &Message, now: Wall) -> Option<SourceReport> {
     let Message(leap, _, _, stratum, _, root_delay, root_dispersion, ..) = *message;
     let Message(.., sent, received, answered, arrived, _, _, jitter) = *message;
     let minus = |a: u64, b: u64| i64::try_from(i128::from(a) - i128::from(b)).ok();
@@ -155,7 +160,7 @@ mod tests {
 
     #[test]
     fn a_report_is_read() {
-        let report = parse(GOOD, NOW).unwrap();
+        let report = parse_report(GOOD, NOW).unwrap();
         assert!(report.follows);
         // 16 us there and 8 us back: 4 us ahead, in a round trip of 24.
         assert!((report.offset_s + 4e-6).abs() < 1e-9, "{report:?}");
@@ -175,7 +180,7 @@ mod tests {
         let behind = GOOD
             .replace("1795291996335871", "1795291996835871")
             .replace("1795291996335971", "1795291996835971");
-        let report = parse(&behind, NOW).unwrap();
+        let report = parse_report(&behind, NOW).unwrap();
         assert!((report.offset_s + 0.500_004).abs() < 1e-9, "{report:?}");
     }
 
@@ -188,14 +193,18 @@ mod tests {
             ("[0,4,4,4,", "[0,4,4,16,"),
         ] {
             assert!(GOOD.contains(from));
-            assert!(!parse(&GOOD.replace(from, to), NOW).unwrap().follows);
+            assert!(!parse_report(&GOOD.replace(from, to), NOW).unwrap().follows);
         }
     }
 
     #[test]
     fn truncated_and_hostile_output_is_an_error() {
         for end in 0..GOOD.len() {
-            assert!(parse(&GOOD[..end], NOW).is_err(), "{:?}", &GOOD[..end]);
+            assert!(
+                parse_report(&GOOD[..end], NOW).is_err(),
+                "{:?}",
+                &GOOD[..end]
+            );
         }
         for (from, to) in [
             ("[0,4,4,4,", "[4,4,4,4,"),
@@ -209,7 +218,7 @@ mod tests {
         ] {
             assert!(GOOD.contains(from));
             assert!(
-                parse(&GOOD.replace(from, to), NOW).is_err(),
+                parse_report(&GOOD.replace(from, to), NOW).is_err(),
                 "{to} was taken"
             );
         }

@@ -43,24 +43,24 @@ pub struct DebianCluster {
 
 /// All clusters below `root`, by version and name.
 #[must_use]
-pub fn clusters(root: &Path) -> Vec<DebianCluster> {
+pub fn list_clusters(root: &Path) -> Vec<DebianCluster> {
     let mut found = Vec::new();
-    for version_dir in subdirectories(&root.join("etc/postgresql")) {
+    for version_dir in list_subdirectories(&root.join("etc/postgresql")) {
         let Some(version) = name_of(&version_dir) else {
             continue;
         };
-        for config_dir in subdirectories(&version_dir) {
+        for config_dir in list_subdirectories(&version_dir) {
             let Some(name) = name_of(&config_dir) else {
                 continue;
             };
             let Ok(text) = fs::read_to_string(config_dir.join("postgresql.conf")) else {
                 continue;
             };
-            let data_dir = setting(&text, "data_directory").map_or_else(
+            let data_dir = last_setting(&text, "data_directory").map_or_else(
                 || root.join("var/lib/postgresql").join(&version).join(&name),
                 PathBuf::from,
             );
-            let port = setting(&text, "port").and_then(|text| text.parse().ok());
+            let port = last_setting(&text, "port").and_then(|text| text.parse().ok());
             found.push(DebianCluster {
                 version: version.clone(),
                 config_dir,
@@ -75,7 +75,7 @@ pub fn clusters(root: &Path) -> Vec<DebianCluster> {
 /// The newest major version whose server is installed below `root`.
 #[must_use]
 pub fn newest_installed(root: &Path) -> String {
-    let installed = subdirectories(&root.join("usr/lib/postgresql"));
+    let installed = list_subdirectories(&root.join("usr/lib/postgresql"));
     let versions = installed
         .iter()
         .filter(|path| path.join("bin/initdb").exists());
@@ -102,7 +102,7 @@ pub struct Located {
 /// Where a cluster lies, of which perhaps a part is known: what was configured counts, then what
 /// was found, then where Debian would put it.
 #[must_use]
-pub fn locate(
+pub fn locate_cluster(
     root: &Path,
     cluster: Option<&DebianCluster>,
     data_dir: Option<PathBuf>,
@@ -135,7 +135,7 @@ pub fn locate(
     }
 }
 
-fn subdirectories(path: &Path) -> Vec<PathBuf> {
+fn list_subdirectories(path: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(path).into_iter().flatten().flatten();
     let mut found: Vec<PathBuf> = entries
         .map(|entry| entry.path())
@@ -152,7 +152,7 @@ fn name_of(path: &Path) -> Option<String> {
 }
 
 /// The last value a postgresql.conf gives to `name`, without quotes and comment.
-fn setting(text: &str, name: &str) -> Option<String> {
+fn last_setting(text: &str, name: &str) -> Option<String> {
     let value = |line: &str| {
         let rest = line.trim_start().strip_prefix(name)?;
         let rest = rest.strip_prefix(|c: char| c == '=' || c.is_ascii_whitespace())?;
@@ -176,15 +176,18 @@ mod tests {
     fn settings_are_read_as_postgresql_reads_them() {
         let text = "#port = 1\nport = 5433\t# (change requires restart)\ndata_directory='/srv/pg'\n\
                     portly = 3\n";
-        assert_eq!(setting(text, "port").as_deref(), Some("5433"));
-        assert_eq!(setting(text, "data_directory").as_deref(), Some("/srv/pg"));
-        assert_eq!(setting(text, "nothing"), None);
+        assert_eq!(last_setting(text, "port").as_deref(), Some("5433"));
+        assert_eq!(
+            last_setting(text, "data_directory").as_deref(),
+            Some("/srv/pg")
+        );
+        assert_eq!(last_setting(text, "nothing"), None);
     }
 
     #[test]
     fn a_machine_without_clusters_has_none() {
         let root = tempfile::tempdir().unwrap();
-        assert_eq!(clusters(root.path()), []);
+        assert_eq!(list_clusters(root.path()), []);
         assert_eq!(newest_installed(root.path()), "17");
         fs::create_dir(root.path().join("etc")).unwrap();
         let release = "ID=debian\nVERSION_ID=\"12\"\n";

@@ -63,7 +63,7 @@ impl Fragment {
                 None => {
                     let text = format!(
                         "must be a string, a number, true or false, not {}",
-                        found(item)
+                        describe_item(item)
                     );
                     self.problems.push(ConfigProblem::new(origin, name, text));
                 }
@@ -138,7 +138,7 @@ fn parameter_text(value: &Value) -> Option<String> {
 
 /// The key with this current or old name.
 pub fn find_key(name: &str) -> Option<&'static ConfigKey> {
-    keys::find(NameKind::Setting.current(name).unwrap_or(name))
+    keys::find_key(NameKind::Setting.current(name).unwrap_or(name))
 }
 
 struct File<'a> {
@@ -201,7 +201,7 @@ pub fn from_toml(path: &Path, text: &str) -> Fragment {
 fn read_root(file: &File<'_>, root: &dyn TableLike, fragment: &mut Fragment) {
     for (name, item) in root.iter() {
         let origin = file.origin(root.key(name).and_then(Key::span));
-        let known = name == PARAMETERS || keys::sections().contains(&name);
+        let known = name == PARAMETERS || keys::section_names().contains(&name);
         match item.as_table_like() {
             Some(table) if known => read_section(file, name, table, fragment),
             Some(_) => fragment.problems.push(unknown_section(origin, name)),
@@ -230,8 +230,8 @@ fn read_section(file: &File<'_>, section: &str, table: &dyn TableLike, fragment:
 }
 
 fn unknown_section(origin: SettingOrigin, name: &str) -> ConfigProblem {
-    let known = [keys::sections(), vec![PARAMETERS]].concat();
-    let text = match keys::similar(name, known.iter().copied()) {
+    let known = [keys::section_names(), vec![PARAMETERS]].concat();
+    let text = match keys::most_similar(name, known.iter().copied()) {
         Some(near) => format!("unknown section; did you mean [{near}]?"),
         None => format!("unknown section; there are {}", known.join(", ")),
     };
@@ -239,7 +239,7 @@ fn unknown_section(origin: SettingOrigin, name: &str) -> ConfigProblem {
 }
 
 pub fn unknown_key(origin: SettingOrigin, name: &str) -> ConfigProblem {
-    let text = match keys::nearest(name) {
+    let text = match keys::nearest_key(name) {
         Some(near) => format!("unknown key; did you mean {near}?"),
         None => "unknown key; \"pgaa-agent config show\" lists all keys".to_owned(),
     };
@@ -250,15 +250,17 @@ fn from_item(kind: KeyKind, item: &Item) -> Result<SettingValue, String> {
     let wrong = |found: &str| format!("must be {}, not {found}", kind.describe());
     match kind {
         KeyKind::Text | KeyKind::Path | KeyKind::Word(_) => {
-            let text = item.as_str().ok_or_else(|| wrong(&found(item)))?;
-            checked(kind, SettingValue::Text(text.to_owned()))
+            let text = item.as_str().ok_or_else(|| wrong(&describe_item(item)))?;
+            check_bounds(kind, SettingValue::Text(text.to_owned()))
         }
         KeyKind::Integer { .. } => {
-            let number = item.as_integer().ok_or_else(|| wrong(&found(item)))?;
-            checked(kind, SettingValue::Integer(number))
+            let number = item
+                .as_integer()
+                .ok_or_else(|| wrong(&describe_item(item)))?;
+            check_bounds(kind, SettingValue::Integer(number))
         }
         KeyKind::List => {
-            let array = item.as_array().ok_or_else(|| wrong(&found(item)))?;
+            let array = item.as_array().ok_or_else(|| wrong(&describe_item(item)))?;
             let texts: Option<Vec<String>> = array
                 .iter()
                 .map(|value| value.as_str().map(str::to_owned))
@@ -268,13 +270,13 @@ fn from_item(kind: KeyKind, item: &Item) -> Result<SettingValue, String> {
             })?))
         }
         KeyKind::Flag => {
-            let flag = item.as_bool().ok_or_else(|| wrong(&found(item)))?;
+            let flag = item.as_bool().ok_or_else(|| wrong(&describe_item(item)))?;
             Ok(SettingValue::Flag(flag))
         }
     }
 }
 
-fn found(item: &Item) -> String {
+fn describe_item(item: &Item) -> String {
     match item.as_value() {
         Some(value) if value.is_str() => format!("the string {}", value.to_string().trim()),
         Some(value) if value.is_array() => "a list".to_owned(),
@@ -285,7 +287,7 @@ fn found(item: &Item) -> String {
 }
 
 /// Checks a value of the right TOML type against the bounds of its kind.
-fn checked(kind: KeyKind, value: SettingValue) -> Result<SettingValue, String> {
+fn check_bounds(kind: KeyKind, value: SettingValue) -> Result<SettingValue, String> {
     match (kind, &value) {
         (KeyKind::Integer { min, max }, SettingValue::Integer(number))
             if !(min..=max).contains(number) =>
@@ -296,7 +298,7 @@ fn checked(kind: KeyKind, value: SettingValue) -> Result<SettingValue, String> {
             Err(format!("must be an absolute path, not {path:?}"))
         }
         (KeyKind::Word(words), SettingValue::Text(word)) if !words.contains(&word.as_str()) => {
-            let near = keys::similar(word, words.iter().copied());
+            let near = keys::most_similar(word, words.iter().copied());
             let hint = near
                 .map(|near| format!("; did you mean {near:?}?"))
                 .unwrap_or_default();
@@ -340,7 +342,7 @@ pub fn from_environment(variables: &[(String, String)]) -> Fragment {
 }
 
 fn unknown_variable(origin: SettingOrigin, name: &str) -> ConfigProblem {
-    let near = keys::nearest(name).and_then(keys::find);
+    let near = keys::nearest_key(name).and_then(keys::find_key);
     let text = match near {
         Some(key) => format!("unknown key; did you mean {}?", key.variable()),
         None => "unknown key; \"pgaa-agent config show\" lists all keys".to_owned(),
@@ -368,5 +370,5 @@ pub fn from_text(kind: KeyKind, text: &str) -> Result<SettingValue, String> {
             SettingValue::Flag(text.trim().parse().map_err(wrong)?)
         }
     };
-    checked(kind, value)
+    check_bounds(kind, value)
 }

@@ -45,7 +45,7 @@ impl KeyKind {
     pub fn describe(self) -> String {
         match self {
             KeyKind::Text => "a string".to_owned(),
-            KeyKind::Word(words) => format!("one of {}", quoted(words)),
+            KeyKind::Word(words) => format!("one of {}", quoted_list(words)),
             KeyKind::Path => "an absolute path".to_owned(),
             KeyKind::Integer { min, max } => format!("a whole number from {min} to {max}"),
             KeyKind::List => "a list of strings".to_owned(),
@@ -54,7 +54,7 @@ impl KeyKind {
     }
 }
 
-fn quoted(words: &[&str]) -> String {
+fn quoted_list(words: &[&str]) -> String {
     words
         .iter()
         .map(|word| format!("\"{word}\""))
@@ -150,7 +150,7 @@ const PORT: KeyKind = KeyKind::Integer {
     max: 65_535,
 };
 
-const fn key(
+const fn define_key(
     name: &'static str,
     kind: KeyKind,
     default: Default,
@@ -168,15 +168,15 @@ const fn key(
 
 /// Every key there is, in the order of the sample file.
 pub const KEYS: &[ConfigKey] =
-    &joined::<{ WITH_BACKUP.len() + restore::KEYS.len() }>(WITH_BACKUP, restore::KEYS);
+    &concat_keys::<{ WITH_BACKUP.len() + restore::KEYS.len() }>(WITH_BACKUP, restore::KEYS);
 
 const WITH_BACKUP: &[ConfigKey] =
-    &joined::<{ WITH_WRITES.len() + backup::KEYS.len() }>(WITH_WRITES, backup::KEYS);
+    &concat_keys::<{ WITH_WRITES.len() + backup::KEYS.len() }>(WITH_WRITES, backup::KEYS);
 
 const WITH_WRITES: &[ConfigKey] =
-    &joined::<{ general::KEYS.len() + writes::KEYS.len() }>(general::KEYS, writes::KEYS);
+    &concat_keys::<{ general::KEYS.len() + writes::KEYS.len() }>(general::KEYS, writes::KEYS);
 
-const fn joined<const COUNT: usize>(
+const fn concat_keys<const COUNT: usize>(
     first: &[ConfigKey],
     second: &[ConfigKey],
 ) -> [ConfigKey; COUNT] {
@@ -195,13 +195,13 @@ const fn joined<const COUNT: usize>(
 
 /// The key of that name.
 #[must_use]
-pub fn find(name: &str) -> Option<&'static ConfigKey> {
+pub fn find_key(name: &str) -> Option<&'static ConfigKey> {
     KEYS.iter().find(|key| key.name == name)
 }
 
 /// The sections, in the order of the table.
 #[must_use]
-pub fn sections() -> Vec<&'static str> {
+pub fn section_names() -> Vec<&'static str> {
     let mut sections: Vec<&str> = KEYS.iter().map(|key| key.parts().0).collect();
     sections.dedup();
     sections
@@ -210,17 +210,17 @@ pub fn sections() -> Vec<&'static str> {
 /// The known key nearest to an unknown one, when it is near enough to be meant. The same key of
 /// another section is meant as well ("node.seeds").
 #[must_use]
-pub fn nearest(name: &str) -> Option<&'static str> {
+pub fn nearest_key(name: &str) -> Option<&'static str> {
     let leaf = name.rsplit('.').next().unwrap_or(name);
     let moved = KEYS.iter().find(|key| key.parts().1 == leaf);
     moved
         .map(|key| key.name)
-        .or_else(|| similar(name, KEYS.iter().map(|key| key.name)))
+        .or_else(|| most_similar(name, KEYS.iter().map(|key| key.name)))
 }
 
 /// The candidate most similar to `word`, when it is similar enough to be meant.
 #[must_use]
-pub fn similar(word: &str, among: impl Iterator<Item = &'static str>) -> Option<&'static str> {
+pub fn most_similar(word: &str, among: impl Iterator<Item = &'static str>) -> Option<&'static str> {
     // Below 0.75 people stop to recognise their own slip in the suggestion.
     let scored = among.map(|candidate| {
         (
@@ -239,12 +239,12 @@ mod tests {
     #[test]
     fn slips_are_recognised_and_strangers_are_not() {
         assert_eq!(
-            nearest("cluster.bootstrap_expct"),
+            nearest_key("cluster.bootstrap_expct"),
             Some("cluster.bootstrap_expect")
         );
-        assert_eq!(nearest("node.seeds"), Some("cluster.seeds"));
-        assert_eq!(nearest("network.grpc-port"), Some("network.grpc_port"));
-        assert_eq!(nearest("zebra.stripes"), None);
+        assert_eq!(nearest_key("node.seeds"), Some("cluster.seeds"));
+        assert_eq!(nearest_key("network.grpc-port"), Some("network.grpc_port"));
+        assert_eq!(nearest_key("zebra.stripes"), None);
     }
 
     #[test]
@@ -253,9 +253,9 @@ mod tests {
         names.sort_unstable();
         names.dedup();
         assert_eq!(names.len(), KEYS.len());
-        let mut once = sections();
+        let mut once = section_names();
         once.sort_unstable();
         once.dedup();
-        assert_eq!(once.len(), sections().len());
+        assert_eq!(once.len(), section_names().len());
     }
 }

@@ -14,13 +14,13 @@ mod show;
 mod sources;
 mod validate;
 
-pub use debian::{clusters, distribution_version, newest_installed};
+pub use debian::{distribution_version, list_clusters, newest_installed};
 pub use fragment::SettingValue;
 pub use problem::{ConfigError, ConfigProblem, SettingOrigin};
 pub use settings::*;
 #[cfg(test)]
 pub(crate) use show::default_words;
-pub use show::{man_section, sample, show};
+pub use show::{man_section, sample_file, show_effective};
 pub use sources::{Merged, Sources};
 pub use validate::MachineFacts;
 
@@ -65,7 +65,7 @@ impl Loaded {
         mut problems: Vec<ConfigProblem>,
     ) -> Result<Loaded, ConfigError> {
         let merged = files.with_mesh(&mesh, &mut problems);
-        let (settings, warnings) = validate::validate(&merged, machine, problems)?;
+        let (settings, warnings) = validate::validate_settings(&merged, machine, problems)?;
         Ok(Loaded {
             settings,
             warnings,
@@ -103,7 +103,7 @@ pub fn applied_mesh(
             warnings.push(ConfigProblem::new(origin, "", text));
         }
         Err(_) => {}
-        Ok(_) => match mesh::read(&state_dir) {
+        Ok(_) => match mesh::read_applied(&state_dir) {
             Ok(mesh) => return mesh,
             Err(error) => {
                 let text = format!("{error}: remove this directory, and the agent writes it again");
@@ -122,7 +122,7 @@ pub fn check_text(text: &str) -> Result<Settings, ConfigError> {
         host_name: "node-1".to_owned(),
         credentials_dir: None,
     };
-    validate::validate(&merged, &elsewhere, problems).map(|(settings, _)| settings)
+    validate::validate_settings(&merged, &elsewhere, problems).map(|(settings, _)| settings)
 }
 
 impl MachineFacts {

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 const DNS_NAME_BYTES_MAX: usize = 253;
 
 /// Reads one seed; `port` is for seeds that name none. The error is a clause for people.
-pub fn parse(text: &str, port: u16) -> Result<Seed, String> {
+pub fn parse_seed(text: &str, port: u16) -> Result<Seed, String> {
     if let Some(program) = text.strip_prefix("exec:") {
         return match program.starts_with('/') {
             true => Ok(Seed::Exec(PathBuf::from(program))),
@@ -17,10 +17,10 @@ pub fn parse(text: &str, port: u16) -> Result<Seed, String> {
         };
     }
     if let Ok(ip) = text.trim_matches(['[', ']']).parse::<IpAddr>() {
-        return address(text, SocketAddr::new(ip, port));
+        return address_seed(text, SocketAddr::new(ip, port));
     }
     if let Ok(known) = text.parse::<SocketAddr>() {
-        return address(text, known);
+        return address_seed(text, known);
     }
     let (name, port) = match text.rsplit_once(':') {
         None => (text, port),
@@ -39,7 +39,7 @@ pub fn parse(text: &str, port: u16) -> Result<Seed, String> {
     })
 }
 
-fn address(text: &str, address: SocketAddr) -> Result<Seed, String> {
+fn address_seed(text: &str, address: SocketAddr) -> Result<Seed, String> {
     if address.port() == 0 {
         return Err(format!("{text:?}: port 0 can't be reached"));
     }
@@ -66,7 +66,7 @@ fn check_dns_name(name: &str) -> Result<(), &'static str> {
 /// otherwise any that meet.
 #[must_use]
 pub fn founding_set(seeds: &[Seed], expect: u16) -> FoundingSet {
-    let addresses = literal(seeds);
+    let addresses = literal_addresses(seeds);
     if addresses.len() == seeds.len() && addresses.len() == usize::from(expect) {
         FoundingSet::Addresses(addresses)
     } else {
@@ -76,7 +76,7 @@ pub fn founding_set(seeds: &[Seed], expect: u16) -> FoundingSet {
 
 /// The seeds that are addresses.
 #[must_use]
-pub fn literal(seeds: &[Seed]) -> Vec<SocketAddr> {
+pub fn literal_addresses(seeds: &[Seed]) -> Vec<SocketAddr> {
     let address = |seed: &Seed| match seed {
         Seed::Address(address) => Some(*address),
         Seed::Dns { .. } | Seed::Exec(_) => None,
@@ -91,22 +91,22 @@ mod tests {
     #[test]
     fn every_form_is_read() {
         let address = |text: &str| Seed::Address(text.parse().unwrap());
-        assert_eq!(parse("10.0.0.1", 7432), Ok(address("10.0.0.1:7432")));
-        assert_eq!(parse("10.0.0.1:9", 7432), Ok(address("10.0.0.1:9")));
-        assert_eq!(parse("::1", 7432), Ok(address("[::1]:7432")));
-        assert_eq!(parse("[::1]:9", 7432), Ok(address("[::1]:9")));
+        assert_eq!(parse_seed("10.0.0.1", 7432), Ok(address("10.0.0.1:7432")));
+        assert_eq!(parse_seed("10.0.0.1:9", 7432), Ok(address("10.0.0.1:9")));
+        assert_eq!(parse_seed("::1", 7432), Ok(address("[::1]:7432")));
+        assert_eq!(parse_seed("[::1]:9", 7432), Ok(address("[::1]:9")));
         let name = Seed::Dns {
             name: "db.example".to_owned(),
             port: 7432,
         };
-        assert_eq!(parse("db.example", 7432), Ok(name));
+        assert_eq!(parse_seed("db.example", 7432), Ok(name));
         let name = Seed::Dns {
             name: "db".to_owned(),
             port: 9,
         };
-        assert_eq!(parse("db:9", 7432), Ok(name));
+        assert_eq!(parse_seed("db:9", 7432), Ok(name));
         assert_eq!(
-            parse("exec:/bin/list", 1),
+            parse_seed("exec:/bin/list", 1),
             Ok(Seed::Exec(PathBuf::from("/bin/list")))
         );
     }
@@ -126,7 +126,7 @@ mod tests {
             "1.2.3",
             "..",
         ] {
-            let error = parse(bad, 7432).unwrap_err();
+            let error = parse_seed(bad, 7432).unwrap_err();
             assert!(error.contains(&format!("{bad:?}")), "{error}");
         }
     }

@@ -9,7 +9,7 @@ use std::fmt::Write;
 /// Every key with the value that counts, as TOML. A comment names the source of each value that somebody has set: above
 /// it, or with `origins` beside every value.
 #[must_use]
-pub fn show(merged: &Merged, origins: bool) -> String {
+pub fn show_effective(merged: &Merged, origins: bool) -> String {
     let mut text = String::new();
     let mut section = "";
     for key in KEYS {
@@ -20,14 +20,14 @@ pub fn show(merged: &Merged, origins: bool) -> String {
             section = of;
         }
         let line = match merged.value(key.name) {
-            Some(value) => format!("{leaf} = {}", toml(&value)),
-            None => format!("# {leaf}: {}", unset(key)),
+            Some(value) => format!("{leaf} = {}", to_toml(&value)),
+            None => format!("# {leaf}: {}", describe_unset(key)),
         };
         write_line(&mut text, &line, &merged.origin(key.name), origins);
     }
     let _ = writeln!(text, "\n[{PARAMETERS}]");
     for (name, parameter) in merged.parameters() {
-        let value = toml(&SettingValue::Text(parameter.value.clone()));
+        let value = to_toml(&SettingValue::Text(parameter.value.clone()));
         write_line(
             &mut text,
             &format!("{} = {value}", toml_key(name)),
@@ -53,7 +53,7 @@ pub(super) fn toml_key(name: &str) -> String {
     toml_edit::Key::new(name).to_string()
 }
 
-fn unset(key: &ConfigKey) -> String {
+fn describe_unset(key: &ConfigKey) -> String {
     match key.default {
         Default::Required => "must be set".to_owned(),
         Default::Unset(otherwise) => otherwise.to_owned(),
@@ -65,7 +65,7 @@ fn unset(key: &ConfigKey) -> String {
     }
 }
 
-pub(super) fn toml(value: &SettingValue) -> String {
+pub(super) fn to_toml(value: &SettingValue) -> String {
     let quoted = |text: &str| toml_edit::Value::from(text).to_string().trim().to_owned();
     match value {
         SettingValue::Text(text) => quoted(text),
@@ -88,7 +88,10 @@ pub(crate) fn default_words(key: &ConfigKey) -> String {
     match key.default {
         Default::Required => "Must be set.".to_owned(),
         Default::Unset(otherwise) => format!("Default: {otherwise}."),
-        Default::Text(text) => format!("Default: {}.", toml(&SettingValue::Text(text.to_owned()))),
+        Default::Text(text) => format!(
+            "Default: {}.",
+            to_toml(&SettingValue::Text(text.to_owned()))
+        ),
         Default::Integer(number) => format!("Default: {number}."),
         Default::EmptyList => "Default: [].".to_owned(),
         Default::False => "Default: false.".to_owned(),
@@ -100,7 +103,7 @@ pub(crate) fn default_words(key: &ConfigKey) -> String {
 
 /// A documented sample file: what must be set is set, everything else is commented out.
 #[must_use]
-pub fn sample() -> String {
+pub fn sample_file() -> String {
     let mut text = String::from(
         "# pgaa-agent. Files in /etc/pgaa/agent.d/*.toml override this one, variables named\n# \
          PGAA_SECTION__KEY override both. \"pgaa-agent config check\" reports errors,\n# \"pgaa-agent \
@@ -113,7 +116,7 @@ pub fn sample() -> String {
             let _ = writeln!(text, "\n[{of}]");
             section = of;
         }
-        for line in wrapped(&format!("{} {}", key.doc, default_words(key)), 76) {
+        for line in wrap_words(&format!("{} {}", key.doc, default_words(key)), 76) {
             let _ = writeln!(text, "# {line}");
         }
         // Without seeds nobody is found, so the sample sets them although a mesh of one needs none.
@@ -123,13 +126,13 @@ pub fn sample() -> String {
         let _ = writeln!(text, "{comment}{leaf} = {}", key.example);
     }
     let _ = writeln!(text, "\n[{PARAMETERS}]");
-    for line in wrapped(PARAMETERS_DOC, 76) {
+    for line in wrap_words(PARAMETERS_DOC, 76) {
         let _ = writeln!(text, "# {line}");
     }
     text + "# shared_preload_libraries = \"pg_stat_statements\"\n"
 }
 
-fn wrapped(text: &str, columns: usize) -> Vec<String> {
+fn wrap_words(text: &str, columns: usize) -> Vec<String> {
     let mut lines = vec![String::new()];
     for word in text.split_whitespace() {
         match lines.last_mut() {
@@ -161,19 +164,19 @@ pub fn man_section() -> String {
             ".TP\n\\fB{}\\fR ({})\n{}",
             key.name,
             key.kind.describe(),
-            roff(&doc)
+            escape_roff(&doc)
         );
     }
     let _ = writeln!(
         text,
         ".TP\n\\fB{PARAMETERS}.NAME\\fR\n{}",
-        roff(PARAMETERS_DOC)
+        escape_roff(PARAMETERS_DOC)
     );
     text
 }
 
 /// A line that starts with a dot or a quote would be a request to roff.
-fn roff(text: &str) -> String {
+fn escape_roff(text: &str) -> String {
     let escaped = text.replace('\\', "\\e").replace('-', "\\-");
     if escaped.starts_with(['.', '\'']) {
         format!("\\&{escaped}")

@@ -102,7 +102,7 @@ impl Sources {
                 Layer::Optional(_) => {}
                 Layer::Directory(path) => match drop_ins(path) {
                     Ok(found) => files.extend(found),
-                    Err(error) => problems.push(unreadable(path, &error)),
+                    Err(error) => problems.push(unreadable_file(path, &error)),
                 },
             }
         }
@@ -123,7 +123,7 @@ impl Sources {
     }
 }
 
-fn unreadable(path: &Path, error: &io::Error) -> ConfigProblem {
+fn unreadable_file(path: &Path, error: &io::Error) -> ConfigProblem {
     let origin = SettingOrigin::File {
         path: path.to_owned(),
         line: 0,
@@ -193,7 +193,7 @@ impl Merged {
         for path in files {
             match fs::read_to_string(&path) {
                 Ok(text) => merged.overlay(fragment::from_toml(&path, &text), &mut problems),
-                Err(error) => problems.push(unreadable(&path, &error)),
+                Err(error) => problems.push(unreadable_file(&path, &error)),
             }
         }
         merged.overlay(
@@ -250,7 +250,7 @@ impl Merged {
     pub fn value(&self, key: &str) -> Option<SettingValue> {
         self.set(key)
             .cloned()
-            .or_else(|| match keys::find(key)?.default {
+            .or_else(|| match keys::find_key(key)?.default {
                 Default::Required | Default::Unset(_) => None,
                 Default::Text(text) => Some(SettingValue::Text(text.to_owned())),
                 Default::Integer(number) => Some(SettingValue::Integer(number)),

@@ -129,7 +129,8 @@ fn later_layers_win_key_by_key() {
     assert_eq!(settings.policy.expect, 5);
     assert_eq!(settings.policy.founding_set, FoundingSet::Any);
     assert_eq!(settings.seeds.len(), 2);
-    let shown = show(&merged, true).replace(&machine.root.path().display().to_string(), "");
+    let shown =
+        show_effective(&merged, true).replace(&machine.root.path().display().to_string(), "");
     for line in [
         "bootstrap_expect = 5                         # environment PGAA_CLUSTER__BOOTSTRAP_EXPECT",
         "site = \"b\"                                   # /etc/pgaa/agent.d/60-site.toml:1",
@@ -254,11 +255,11 @@ fn impossible_values_are_refused() {
 fn owners_of_tables_are_trusted_only_when_it_is_said() {
     let trusts = |machine: Machine| machine.load().unwrap().settings.trust_table_owners;
     assert!(!trusts(main_file(SMALLEST)));
-    let said = format!("{SMALLEST}\n[security]\ntrust_table_owners = true\n");
-    assert!(trusts(main_file(&said)));
+    let text = format!("{SMALLEST}\n[security]\ntrust_table_owners = true\n");
+    assert!(trusts(main_file(&text)));
     let variable = "PGAA_SECURITY__TRUST_TABLE_OWNERS";
-    assert!(!trusts(main_file(&said).with(variable, "false")));
-    let error = main_file(&said.replace("= true", "= \"yes\"")).error();
+    assert!(!trusts(main_file(&text).with(variable, "false")));
+    let error = main_file(&text.replace("= true", "= \"yes\"")).error();
     assert!(
         error.contains("must be true or false, not the string \"yes\""),
         "{error}"
@@ -391,8 +392,8 @@ fn a_bare_data_directory_holds_its_own_configuration() {
 
 #[test]
 fn the_sample_file_is_a_valid_configuration() {
-    main_file(&sample()).load().unwrap();
-    let uncommented: String = sample()
+    main_file(&sample_file()).load().unwrap();
+    let uncommented: String = sample_file()
         .lines()
         .map(|line| {
             line.strip_prefix("# ")

@@ -43,7 +43,7 @@ pub struct MachineFacts {
 }
 
 /// Checks everything. Problems of the earlier stages are handed in, so that all are told at once.
-pub fn validate(
+pub fn validate_settings(
     merged: &Merged,
     surroundings: &MachineFacts,
     earlier: Vec<ConfigProblem>,
@@ -54,7 +54,7 @@ pub fn validate(
         problems: earlier,
         warnings: Vec::new(),
     };
-    check.required();
+    check.check_required();
     let settings = check.settings();
     if check.problems.is_empty() {
         return Ok((settings, check.warnings));
@@ -72,13 +72,13 @@ struct Check<'a> {
 }
 
 /// Stands for a name that was refused; settings with it never leave this module.
-fn nameless() -> Name {
+fn placeholder_name() -> Name {
     // The literal is valid, so the second arm is never taken; it spares an unwrap.
-    Name::new("x").unwrap_or_else(|_| nameless())
+    Name::new("x").unwrap_or_else(|_| placeholder_name())
 }
 
 impl Check<'_> {
-    fn problem(&mut self, key: &str, text: impl Into<String>) {
+    fn add_problem(&mut self, key: &str, text: impl Into<String>) {
         let origin = match self.merged.origin(key) {
             SettingOrigin::Default => SettingOrigin::File {
                 path: self.merged.main_file().to_owned(),
@@ -91,27 +91,27 @@ impl Check<'_> {
         self.problems.push(ConfigProblem::new(origin, key, text));
     }
 
-    fn warning(&mut self, key: &str, text: impl Into<String>) {
+    fn add_warning(&mut self, key: &str, text: impl Into<String>) {
         self.warnings
             .push(ConfigProblem::new(self.merged.origin(key), key, text));
     }
 
     /// Required keys that nobody set. One that was set wrongly, or misspelt, has been told of.
-    fn required(&mut self) {
+    fn check_required(&mut self) {
         // What an unreadable file sets can't be known, so nothing is known to be missing either.
         if self.problems.iter().any(|problem| problem.key.is_empty()) {
             return;
         }
-        let told: Vec<&str> = self
+        let reported: Vec<&str> = self
             .problems
             .iter()
-            .flat_map(|problem| [Some(problem.key.as_str()), keys::nearest(&problem.key)])
+            .flat_map(|problem| [Some(problem.key.as_str()), keys::nearest_key(&problem.key)])
             .flatten()
             .collect();
         let missing: Vec<_> = KEYS
             .iter()
             .filter(|key| key.default == Default::Required && self.merged.set(key.name).is_none())
-            .filter(|key| !told.contains(&key.name))
+            .filter(|key| !reported.contains(&key.name))
             .collect();
         for key in missing {
             let (section, leaf) = key.parts();
@@ -119,7 +119,7 @@ impl Check<'_> {
                 "must be set; add {leaf} = {} below [{section}]",
                 key.example
             );
-            self.problem(key.name, text);
+            self.add_problem(key.name, text);
         }
     }
 
@@ -161,7 +161,7 @@ impl Check<'_> {
         let seeds = self.seeds(network.grpc_port);
         let policy = self.policy(&seeds);
         let postgres = self.postgres();
-        self.ports(&network, &postgres);
+        self.check_ports(&network, &postgres);
         Settings {
             policy,
             node: self.node(),
@@ -202,10 +202,10 @@ impl Check<'_> {
             let text = format!(
                 "a reboot would count as a dead machine: set at least {REPLACE_AFTER_MIN_S}, or 0"
             );
-            self.problem("cluster.replace_after_s", text);
+            self.add_problem("cluster.replace_after_s", text);
         } else if seconds > 0 && self.number::<u64>("cluster.late_joins_h") == 0 {
             let text = "a machine with the same user-data can't join: set cluster.late_joins_h too";
-            self.warning("cluster.replace_after_s", text);
+            self.add_warning("cluster.replace_after_s", text);
         }
         (seconds > 0).then(|| Duration::from_secs(seconds))
     }
@@ -213,7 +213,7 @@ impl Check<'_> {
     fn writes(&mut self) -> WriteSettings {
         let home_roles = self.list("writes.home_roles");
         for role in &home_roles {
-            self.identifier("writes.home_roles", role);
+            self.check_identifier("writes.home_roles", role);
         }
         let mode = match self.text("writes.mode").as_deref() {
             Some("home") => WriteMode::Home,
@@ -228,18 +228,18 @@ impl Check<'_> {
             .and_then(|text| self.name("cluster.name", &text));
         let expect: u16 = self.number("cluster.bootstrap_expect");
         let max_nodes: u16 = self.number("cluster.max_nodes");
-        self.numbers(expect, max_nodes, seeds);
+        self.check_numbers(expect, max_nodes, seeds);
         let database = self.text("postgres.database").unwrap_or_default();
-        self.identifier("postgres.database", &database);
+        self.check_identifier("postgres.database", &database);
         if database.starts_with("template") {
-            self.problem(
+            self.add_problem(
                 "postgres.database",
                 format!("{database:?} is a template; name another"),
             );
         }
         Policy {
             replace_after: self.replace_after(),
-            cluster_name: cluster_name.unwrap_or_else(nameless),
+            cluster_name: cluster_name.unwrap_or_else(placeholder_name),
             database,
             expect,
             max_nodes,
@@ -259,7 +259,7 @@ impl Check<'_> {
         let sites: u16 = self.number("durability.sites");
         let copies = sites.max(self.number("durability.copies"));
         if sites > 1 && self.text("node.site").is_none_or(|site| site.is_empty()) {
-            self.problem("durability.sites", "needs this node's site: set node.site");
+            self.add_problem("durability.sites", "needs this node's site: set node.site");
         }
         let strict = self.flag("durability.strict");
         let insists = strict && self.merged.set("durability.strict").is_some();
@@ -268,7 +268,7 @@ impl Check<'_> {
             let text = format!(
                 "{copies} copies exceed the number of nodes: cluster.max_nodes is {max_nodes}"
             );
-            self.problem("durability.copies", text);
+            self.add_problem("durability.copies", text);
         }
         DurabilityPolicy {
             copies,
@@ -311,15 +311,15 @@ impl Check<'_> {
                 "{} would never be reached: slots.alarm_percent is {}",
                 policy.warn_percent, policy.alarm_percent
             );
-            self.problem("slots.warn_percent", text);
+            self.add_problem("slots.warn_percent", text);
         }
         policy
     }
 
     /// How many found, how many there may be, and how many are named have to fit together.
-    fn numbers(&mut self, expect: u16, max_nodes: u16, seeds: &[Seed]) {
-        let literal = seeds::literal(seeds).len();
-        let told = self
+    fn check_numbers(&mut self, expect: u16, max_nodes: u16, seeds: &[Seed]) {
+        let literal = seeds::literal_addresses(seeds).len();
+        let reported = self
             .problems
             .iter()
             .any(|problem| problem.key.starts_with("cluster.seeds"));
@@ -330,18 +330,18 @@ impl Check<'_> {
             let text = format!(
                 "{expect} nodes can't form a cluster of at most {max_nodes} (cluster.max_nodes)"
             );
-            self.problem("cluster.bootstrap_expect", text);
+            self.add_problem("cluster.bootstrap_expect", text);
         }
         if literal > usize::from(expect) {
             let text = format!(
                 "{literal} addresses, but {expect} nodes are enough to form a cluster: there could be \
                  two clusters; list {expect} addresses, or set cluster.bootstrap_expect = {literal}"
             );
-            self.problem("cluster.seeds", text);
+            self.add_problem("cluster.seeds", text);
         }
-        if seeds.is_empty() && expect > 1 && !told {
+        if seeds.is_empty() && expect > 1 && !reported {
             let text = format!("must list where the other {} nodes are", expect - 1);
-            self.problem("cluster.seeds", text);
+            self.add_problem("cluster.seeds", text);
         }
     }
 
@@ -357,12 +357,12 @@ impl Check<'_> {
     fn seeds(&mut self, port: u16) -> Vec<Seed> {
         let mut read: Vec<Seed> = Vec::new();
         for text in self.list("cluster.seeds") {
-            match seeds::parse(&text, port) {
+            match seeds::parse_seed(&text, port) {
                 Ok(seed) if read.contains(&seed) => {
-                    self.problem("cluster.seeds", format!("{text:?} is listed twice"));
+                    self.add_problem("cluster.seeds", format!("{text:?} is listed twice"));
                 }
                 Ok(seed) => read.push(seed),
-                Err(text) => self.problem("cluster.seeds", text),
+                Err(text) => self.add_problem("cluster.seeds", text),
             }
         }
         read
@@ -374,7 +374,7 @@ impl Check<'_> {
             Err(error) => {
                 let valid = valid_name(text);
                 let near = valid.map(|name| format!("; did you mean \"{name}\"?"));
-                self.problem(key, format!("{error}{}", near.unwrap_or_default()));
+                self.add_problem(key, format!("{error}{}", near.unwrap_or_default()));
                 None
             }
         }
@@ -390,13 +390,13 @@ impl Check<'_> {
                     let host = self.surroundings.host_name.clone();
                     let text =
                         format!("must be set: the host's name {host:?} is not a valid node name");
-                    self.problem("node.name", text);
+                    self.add_problem("node.name", text);
                 }
                 derived
             }
         };
         NodeSettings {
-            name: name.unwrap_or_else(nameless),
+            name: name.unwrap_or_else(placeholder_name),
             site: self.text("node.site").unwrap_or_default(),
             replaces: self.text("node.replaces").filter(|name| !name.is_empty()),
         }
@@ -408,7 +408,7 @@ impl Check<'_> {
             .unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
         let advertise = self.ip("network.advertise");
         if advertise.is_some_and(|ip| ip.is_unspecified() || ip.is_multicast()) {
-            self.problem("network.advertise", "no other node can reach this address");
+            self.add_problem("network.advertise", "no other node can reach this address");
         }
         let wan = self
             .text("network.profile")
@@ -443,13 +443,13 @@ impl Check<'_> {
         let names: BTreeSet<String> = self.list(KEY).into_iter().map(plain).collect();
         let wrong = |name: &&String| !is_dns_name(name) && name.parse::<IpAddr>().is_err();
         if let Some(name) = names.iter().find(wrong) {
-            self.problem(
+            self.add_problem(
                 KEY,
                 format!("{name:?} is neither a DNS name nor an IP address"),
             );
         }
         if names.len() > 20 {
-            self.problem(KEY, "a certificate takes up to 20 names");
+            self.add_problem(KEY, "a certificate takes up to 20 names");
         }
         names
     }
@@ -458,7 +458,7 @@ impl Check<'_> {
         let text = self.text(key)?;
         let parsed = text.parse().ok();
         if parsed.is_none() {
-            self.problem(key, format!("{text:?} is not an IP address"));
+            self.add_problem(key, format!("{text:?} is not an IP address"));
         }
         parsed
     }
@@ -470,7 +470,7 @@ impl Check<'_> {
                 "{address} can be reached from other machines, without encryption and without a \
                  password; 127.0.0.1 can't. Load balancers need only network.probes"
             );
-            self.warning("network.http", text);
+            self.add_warning("network.http", text);
         }
         Some(address)
     }
@@ -489,28 +489,28 @@ impl Check<'_> {
         if address.is_none() {
             let text =
                 format!("{text:?} is not an address with a port like {example:?}, nor \"off\"");
-            self.problem(key, text);
+            self.add_problem(key, text);
         }
         address
     }
 
     /// Two servers of one machine can't share a TCP port.
-    fn ports(&mut self, network: &NetworkSettings, postgres: &PostgresSettings) {
+    fn check_ports(&mut self, network: &NetworkSettings, postgres: &PostgresSettings) {
         let grpc = network.grpc_port;
         if grpc == postgres.port {
-            self.problem("network.grpc_port", format!("{grpc} is PostgreSQL's port"));
+            self.add_problem("network.grpc_port", format!("{grpc} is PostgreSQL's port"));
         }
         let http = network.http.map(|address| address.port());
         let probes = network.probes.map(|address| address.port());
         for (key, port) in [("network.http", http), ("network.probes", probes)] {
             if port == Some(grpc) {
-                self.problem(key, format!("port {grpc} is network.grpc_port"));
+                self.add_problem(key, format!("port {grpc} is network.grpc_port"));
             } else if port == Some(postgres.port) {
-                self.problem(key, format!("port {} is PostgreSQL's", postgres.port));
+                self.add_problem(key, format!("port {} is PostgreSQL's", postgres.port));
             }
         }
         if let Some(port) = probes.filter(|_| probes == http) {
-            self.problem(
+            self.add_problem(
                 "network.probes",
                 format!("port {port} is that of network.http"),
             );
@@ -524,7 +524,7 @@ impl Check<'_> {
         };
         if paths.agent_socket().as_os_str().len() > SOCKET_PATH_BYTES_MAX {
             let text = "is too long: a Unix socket in it would have a path of more than 107 bytes";
-            self.problem("paths.run_dir", text);
+            self.add_problem("paths.run_dir", text);
         }
         paths
     }

@@ -27,7 +27,7 @@ pub fn is_sidecar(sources: &Sources) -> bool {
 }
 
 /// Writes the layer and the secrets that it names.
-pub fn configure(sources: &Sources) -> anyhow::Result<()> {
+pub fn write_layer(sources: &Sources) -> anyhow::Result<()> {
     let run_dir = Merged::read_all(sources)
         .0
         .path("paths.run_dir")
@@ -224,7 +224,7 @@ mod tests {
 
     fn settings(root: &Path, variables: &[(&str, &str)]) -> anyhow::Result<Settings> {
         let sources = sources(root, variables);
-        configure(&sources)?;
+        write_layer(&sources)?;
         Ok(config::load(&sources, &MachineFacts::of_machine(&sources))?.settings)
     }
 

@@ -54,7 +54,7 @@ const PHRASES: [(&str, &str); 19] = [
 
 /// The text as it applies to a container.
 #[must_use]
-pub fn translate(text: &str) -> String {
+pub fn translate_for_container(text: &str) -> String {
     PHRASES
         .iter()
         .fold(text.to_owned(), |text, (machine, container)| {
@@ -69,7 +69,7 @@ pub fn translate_report(report: &mut StatusReport) {
         .iter_mut()
         .flat_map(|it| [&mut it.text, &mut it.command]);
     for text in findings.chain(report.waiting_on.iter_mut().map(|it| &mut it.text)) {
-        *text = translate(text);
+        *text = translate_for_container(text);
     }
 }
 
@@ -93,7 +93,7 @@ mod tests {
                     .map(str::trim)
                     .filter(|it| !it.starts_with("//"))
                     .collect();
-                let translated = translate(&code.join("\n").replace("\\\n", ""));
+                let translated = translate_for_container(&code.join("\n").replace("\\\n", ""));
                 let left = translated.lines().find(|line| {
                     ["systemctl ", "journalctl ", "apt-get "]
                         .iter()

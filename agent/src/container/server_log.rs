@@ -9,7 +9,7 @@ use std::thread;
 const BYTES_MAX: u64 = 64 * 1024;
 
 /// Copies whole lines until the server's last process has ended. The agent reads `start_log` if the start fails.
-pub(super) fn forward(log: impl Read + Send + 'static, start_log: &Path) -> io::Result<()> {
+pub(super) fn forward_lines(log: impl Read + Send + 'static, start_log: &Path) -> io::Result<()> {
     // Neither a full disk nor a closed output may stop the server.
     let mut file = File::create(start_log).ok();
     let copy = move || {

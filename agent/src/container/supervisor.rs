@@ -159,7 +159,7 @@ impl<'a> Supervisor<'a> {
         if self.agent.is_due(now) {
             let mut command = (self.program)();
             self.watchdog.attach(command.arg("run"));
-            let started = spawn(&mut command).map(|(pid, _)| pid);
+            let started = spawn_in_own_group(&mut command).map(|(pid, _)| pid);
             self.agent
                 .note_start(started.context("the agent can't be started"), now);
         }
@@ -174,13 +174,13 @@ impl<'a> Supervisor<'a> {
             warn!("PostgreSQL's settings can't be updated: {error:#}");
         }
         let postgres = &self.settings.postgres;
-        let (pid, child) = spawn(
+        let (pid, child) = spawn_in_own_group(
             Server::new(postgres)?
                 .foreground_command()
                 .stderr(Stdio::piped()),
         )?;
         if let Some(log) = child.stderr {
-            server_log::forward(log, &postgres.data_dir.join(START_LOG))?;
+            server_log::forward_lines(log, &postgres.data_dir.join(START_LOG))?;
         }
         Ok(pid)
     }
@@ -189,7 +189,7 @@ impl<'a> Supervisor<'a> {
     async fn stop(&mut self) {
         if self.server.running.is_some() && self.agent.running.is_some() {
             info!("draining the node");
-            self.drain = spawn(
+            self.drain = spawn_in_own_group(
                 (self.program)()
                     .args(["node", "drain"])
                     .stdout(Stdio::null()),
@@ -268,7 +268,7 @@ fn remove_stale_lock_files(settings: &Settings) -> anyhow::Result<()> {
 }
 
 /// The child gets its own process group, so that Ctrl-C reaches only the supervisor.
-fn spawn(command: &mut Command) -> anyhow::Result<(Pid, Child)> {
+fn spawn_in_own_group(command: &mut Command) -> anyhow::Result<(Pid, Child)> {
     let child = command.process_group(0).stdin(Stdio::null()).spawn()?;
     Ok((Pid::from_raw(child.id().try_into()?), child))
 }

@@ -57,7 +57,7 @@ pub async fn watch_source(node: Arc<ClockContext>) {
     let error_us_max = node.settings.policy.clock.error_us_max();
     loop {
         let now = node.clocks.wall();
-        let reading = clock::sample(&node.settings.clock, error_us_max, now).await;
+        let reading = clock::sample_clock(&node.settings.clock, error_us_max, now).await;
         let reading = settling.take(reading, error_us_max);
         node.skew.set_reading(reading);
         node.clocks.pulse(SOURCE_PERIOD).await;

@@ -2,7 +2,7 @@
 //!
 //! Only reads.
 
-use super::place::{DemoDirectory, NodePlace};
+use super::place::{DemoDirectory, NodeDirectory};
 use super::state::DemoState;
 use super::watch::NodeFailed;
 use crate::postgres::instance::owner::Owner;
@@ -17,7 +17,12 @@ const BYTES_MAX: usize = 64 * 1024;
 
 /// The ends of the logs of the node that failed; of all, where it is nobody's in particular.
 #[must_use]
-pub fn logs(error: &Error, state: &DemoState, place: &DemoDirectory, owner: &Owner) -> String {
+pub fn log_tails(
+    error: &Error,
+    state: &DemoState,
+    directory: &DemoDirectory,
+    owner: &Owner,
+) -> String {
     let culprit = error
         .downcast_ref::<NodeFailed>()
         .map(|failed| failed.node.as_str());
@@ -27,20 +32,24 @@ pub fn logs(error: &Error, state: &DemoState, place: &DemoDirectory, owner: &Own
         .filter(|node| culprit.is_none_or(|name| name == node.name));
     let mut text = String::new();
     for node in nodes {
-        let at = place.node(&node.name);
-        text.push_str(&section(
+        let at = directory.node(&node.name);
+        text.push_str(&log_section(
             &format!("{}: agent", node.name),
             &at.agent_log,
             owner,
         ));
         for log in server_logs(&at, owner) {
-            text.push_str(&section(&format!("{}: PostgreSQL", node.name), &log, owner));
+            text.push_str(&log_section(
+                &format!("{}: PostgreSQL", node.name),
+                &log,
+                owner,
+            ));
         }
     }
     text
 }
 
-fn section(title: &str, path: &Path, owner: &Owner) -> String {
+fn log_section(title: &str, path: &Path, owner: &Owner) -> String {
     // The agents' logs are ours, the servers' their user's.
     let own = fs::read(path).ok();
     let bytes = own
@@ -54,7 +63,7 @@ fn section(title: &str, path: &Path, owner: &Owner) -> String {
 }
 
 /// What pg_ctl wrote, and the newest plain file of the logging collector.
-fn server_logs(at: &NodePlace, owner: &Owner) -> Vec<PathBuf> {
+fn server_logs(at: &NodeDirectory, owner: &Owner) -> Vec<PathBuf> {
     let data = at.data();
     let files = owner.run_as(|| {
         let entries = fs::read_dir(data.join("log"))

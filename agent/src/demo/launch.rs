@@ -6,10 +6,10 @@ use super::interrupt::{Interrupt, Interrupted};
 use super::node::DemoNodePlan;
 use super::place::DemoDirectory;
 use super::ports::Reserved;
-use super::processes::Mark;
+use super::processes::ProcessIdentity;
 use super::progress::DemoProgress;
 use super::state::DemoState;
-use super::watch::{DemoGoal, LastReport, NodeFailed, stands, until};
+use super::watch::{DemoGoal, LastReport, NodeFailed, await_goal, is_assembled};
 use crate::postgres::instance::owner::Owner;
 use anyhow::{Error, Result};
 use std::time::Duration;
@@ -22,7 +22,7 @@ const ASSEMBLY_MAX: Duration = Duration::from_secs(180);
 #[derive(Clone, Copy)]
 pub struct LaunchContext<'a> {
     /// The demo's directory.
-    pub place: &'a DemoDirectory,
+    pub directory: &'a DemoDirectory,
     /// Who runs the servers and agents.
     pub owner: &'a Owner,
     /// Whether somebody wants it to end.
@@ -30,7 +30,7 @@ pub struct LaunchContext<'a> {
 }
 
 /// Brings up the nodes of `state` from index `first` on, for which `held` has the ports.
-pub async fn launch(
+pub async fn launch_nodes(
     state: &mut DemoState,
     first: usize,
     held: Vec<Reserved>,
@@ -39,19 +39,19 @@ pub async fn launch(
 ) -> Result<()> {
     let plans: Vec<DemoNodePlan> = state.nodes[first..]
         .iter()
-        .map(|node| DemoNodePlan::new(state, node, around.place, around.owner))
+        .map(|node| DemoNodePlan::new(state, node, around.directory, around.owner))
         .collect();
     let (things, verb) = match plans.len() {
         1 => ("1 PostgreSQL cluster".to_owned(), "is"),
         several => (format!("{several} PostgreSQL clusters"), "are"),
     };
-    let making = provision(&plans, around.interrupt);
+    let making = provision_nodes(&plans, around.interrupt);
     progress
         .phase(&format!("making {things}"), String::new, making, |()| {
             format!("{things} made")
         })
         .await?;
-    let starting = start(state, first, plans, held, around);
+    let starting = start_nodes(state, first, plans, held, around);
     let started = |_: &()| {
         format!(
             "{} {verb} running, with {} agent",
@@ -72,10 +72,10 @@ pub async fn launch(
     } else {
         "joining the mesh"
     };
-    assemble(state, doing, around, progress).await
+    await_mesh(state, doing, around, progress).await
 }
 
-async fn provision(plans: &[DemoNodePlan], interrupt: &Interrupt) -> Result<()> {
+async fn provision_nodes(plans: &[DemoNodePlan], interrupt: &Interrupt) -> Result<()> {
     let mut steps = JoinSet::new();
     for plan in plans {
         let (plan, interrupt) = (plan.clone(), interrupt.clone());
@@ -88,7 +88,7 @@ async fn provision(plans: &[DemoNodePlan], interrupt: &Interrupt) -> Result<()> 
     steps.join_all().await.into_iter().collect()
 }
 
-async fn start(
+async fn start_nodes(
     state: &mut DemoState,
     first: usize,
     plans: Vec<DemoNodePlan>,
@@ -106,15 +106,20 @@ async fn start(
     let mut outcome = Ok(());
     for (index, started) in steps.join_all().await {
         match started {
-            Ok((agent, server)) => mark(state, index, agent, server),
+            Ok((agent, server)) => note_agent_process(state, index, agent, server),
             Err(error) => outcome = outcome.and(Err(error)),
         }
     }
-    state.write(around.place)?;
+    state.write(around.directory)?;
     outcome
 }
 
-fn mark(state: &mut DemoState, index: usize, agent: Mark, server: Mark) {
+fn note_agent_process(
+    state: &mut DemoState,
+    index: usize,
+    agent: ProcessIdentity,
+    server: ProcessIdentity,
+) {
     if let Some(node) = state.nodes.get_mut(index) {
         node.agent = Some(agent);
         node.server = Some(server);
@@ -133,7 +138,7 @@ fn of_node(name: &str, error: Error) -> Error {
     .into()
 }
 
-async fn assemble(
+async fn await_mesh(
     state: &DemoState,
     doing: &str,
     around: LaunchContext<'_>,
@@ -141,11 +146,11 @@ async fn assemble(
 ) -> Result<()> {
     let goal = DemoGoal {
         what: "every node is ready and replicates from every other",
-        reached: stands,
-        patience: ASSEMBLY_MAX,
+        reached: is_assembled,
+        timeout: ASSEMBLY_MAX,
     };
     let seen = LastReport::default();
-    let waiting = until(&goal, state, around.place, &seen, around.interrupt);
+    let waiting = await_goal(&goal, state, around.directory, &seen, around.interrupt);
     let ready = |_: &()| match state.nodes.len() {
         1 => "1 node ready".to_owned(),
         nodes => format!("{nodes} nodes ready, each replicates from every other"),

@@ -25,9 +25,9 @@ use crate::postgres::instance::owner::Owner;
 use crate::trust::token::JoinToken;
 use anyhow::{Context, Error, Result, anyhow, ensure};
 use interrupt::Interrupt;
-use launch::{LaunchContext, launch};
+use launch::{LaunchContext, launch_nodes};
 use place::DemoDirectory;
-use ports::{reserve, reserve_for};
+use ports::{reserve_for, reserve_ports};
 use progress::{DemoProgress, Stream};
 use state::DemoState;
 use std::fs;
@@ -36,7 +36,7 @@ use std::ops::RangeInclusive;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
-use watch::{DemoGoal, LastReport, table_is_replicated, until};
+use watch::{DemoGoal, LastReport, await_goal, table_is_replicated};
 
 /// How many nodes a demo can start with.
 pub const NODES: RangeInclusive<u16> = 1..=9;
@@ -45,7 +45,7 @@ const TABLE_MAX: Duration = Duration::from_secs(60);
 
 /// One demo under way.
 struct Demo {
-    place: DemoDirectory,
+    directory: DemoDirectory,
     state: DemoState,
     owner: Owner,
     interrupt: Interrupt,
@@ -54,80 +54,81 @@ struct Demo {
 
 /// `demo`: starts nodes, shows that they replicate, stays until somebody interrupts it (or ends
 /// by itself when nobody watches), and removes everything.
-pub async fn demo(nodes: u16) -> Result<()> {
+pub async fn run_interactive(nodes: u16) -> Result<()> {
     let mut demo = Demo::start(nodes, None, Stream::Out).await?;
     if let Err(error) = demo.show().await {
-        return Err(demo.failed(error).await);
+        return Err(demo.clean_up_after(error).await);
     }
     if io::stdout().is_terminal() {
         demo.progress
-            .say("\nCtrl-C ends the demo and removes everything.");
+            .print_line("\nCtrl-C ends the demo and removes everything.");
         demo.interrupt.wait().await;
-        demo.progress.say("");
+        demo.progress.print_line("");
     }
     let Demo {
-        place,
+        directory: demo_dir,
         mut progress,
         ..
     } = demo;
     let summary = format!(
         "everything removed, {} included",
-        place.directory().display()
+        demo_dir.directory().display()
     );
     progress
         .phase(
             "removing everything",
             String::new,
-            teardown::remove(&place),
+            teardown::remove_demo(&demo_dir),
             |()| summary,
         )
         .await
 }
 
 /// `demo up`: starts nodes and leaves them running.
-pub async fn up(nodes: u16, directory: Option<&Path>, json: bool) -> Result<()> {
-    Demo::start(nodes, directory, stream(json))
+pub async fn run_up(nodes: u16, directory: Option<&Path>, json: bool) -> Result<()> {
+    Demo::start(nodes, directory, progress_stream(json))
         .await?
-        .tell(json)
+        .print_summary(json)
 }
 
 /// `demo add`: starts one more node, which joins the others.
-pub async fn add(directory: &Path, json: bool) -> Result<()> {
-    let place = DemoDirectory::open(directory)?;
-    let _lock = place.lock()?;
-    let state = DemoState::of(&place)?;
+pub async fn run_add(directory: &Path, json: bool) -> Result<()> {
+    let demo_dir = DemoDirectory::open(directory)?;
+    let _lock = demo_dir.lock()?;
+    let state = DemoState::of(&demo_dir)?;
     let mut demo = Demo {
         owner: servers_owner()?,
         interrupt: Interrupt::listen()?,
-        progress: DemoProgress::new(stream(json)),
-        place,
+        progress: DemoProgress::new(progress_stream(json)),
+        directory: demo_dir,
         state,
     };
     demo.renew_token().await?;
-    let held = reserve()?;
+    let held = reserve_ports()?;
     let index = demo.state.append(held.ports);
-    demo.state.write(&demo.place)?;
+    demo.state.write(&demo.directory)?;
     let name = demo.state.nodes[index].name.clone();
-    demo.progress.say(&format!(
+    demo.progress.print_line(&format!(
         "{name} joins the nodes in {}",
-        demo.place.directory().display()
+        demo.directory.directory().display()
     ));
     if let Err(error) = demo.launch(index, vec![held]).await {
         return Err(demo.joined_not(index, error).await);
     }
-    demo.tell(json)
+    demo.print_summary(json)
 }
 
 /// `demo down`: ends and removes everything.
-pub async fn down(directory: &Path) -> Result<()> {
-    let place = DemoDirectory::open(directory)?;
-    let _lock = place.lock()?;
-    teardown::remove(&place).await?;
-    DemoProgress::new(Stream::Out).say(&format!("{} is removed", place.directory().display()));
+pub async fn run_down(directory: &Path) -> Result<()> {
+    let demo_dir = DemoDirectory::open(directory)?;
+    let _lock = demo_dir.lock()?;
+    teardown::remove_demo(&demo_dir).await?;
+    DemoProgress::new(Stream::Out)
+        .print_line(&format!("{} is removed", demo_dir.directory().display()));
     Ok(())
 }
 
-fn stream(json: bool) -> Stream {
+fn progress_stream(json: bool) -> Stream {
     if json { Stream::Err } else { Stream::Out }
 }
 
@@ -145,17 +146,17 @@ impl Demo {
             "a demo has {least} to {most} nodes, not {nodes}"
         );
         let interrupt = Interrupt::listen()?;
-        let bin_dir = server_programs::find()?;
+        let bin_dir = server_programs::find_bin_dir()?;
         let owner = servers_owner()?;
         let held = reserve_for(nodes)?;
-        let place = DemoDirectory::create(directory, &owner)?;
-        let _lock = place.lock()?;
-        let program = node::program_for(&owner, &place)?;
+        let demo_dir = DemoDirectory::create(directory, &owner)?;
+        let _lock = demo_dir.lock()?;
+        let program = node::program_for(&owner, &demo_dir)?;
         let ports: Vec<_> = held.iter().map(|held| held.ports).collect();
         let state = DemoState::new(bin_dir, program, &ports);
         let progress = DemoProgress::new(stream);
         let mut demo = Demo {
-            place,
+            directory: demo_dir,
             state,
             owner,
             interrupt,
@@ -166,9 +167,9 @@ impl Demo {
         } else {
             format!("{nodes} nodes")
         };
-        demo.progress.say(&format!(
+        demo.progress.print_line(&format!(
             "{several} in {}",
-            demo.place.directory().display()
+            demo.directory.directory().display()
         ));
         let started = match demo.prepare() {
             Ok(()) => demo.launch(0, held).await,
@@ -176,40 +177,40 @@ impl Demo {
         };
         match started {
             Ok(()) => Ok(demo),
-            Err(error) => Err(demo.failed(error).await),
+            Err(error) => Err(demo.clean_up_after(error).await),
         }
     }
 
     /// Writes what all nodes share.
     fn prepare(&self) -> Result<()> {
-        self.state.write(&self.place)?;
+        self.state.write(&self.directory)?;
         let token = JoinToken::mint()?.reveal();
-        self.place
-            .write_secret(&self.place.token_file(), &token, &self.owner)
+        self.directory
+            .write_secret(&self.directory.token_file(), &token, &self.owner)
     }
 
     /// A new node needs a token of its own: the first one is for the nodes of the founding.
     async fn renew_token(&self) -> Result<()> {
-        let file = self.place.token_file();
-        let token = watch::new_token(&self.state, &self.place).await?;
+        let file = self.directory.token_file();
+        let token = watch::new_token(&self.state, &self.directory).await?;
         fs::remove_file(&file)?;
-        self.place.write_secret(&file, &token, &self.owner)
+        self.directory.write_secret(&file, &token, &self.owner)
     }
 
     async fn launch(&mut self, first: usize, held: Vec<ports::Reserved>) -> Result<()> {
         let Demo {
-            place,
+            directory,
             state,
             owner,
             interrupt,
             progress,
         } = self;
-        launch(
+        launch_nodes(
             state,
             first,
             held,
             LaunchContext {
-                place,
+                directory,
                 owner,
                 interrupt,
             },
@@ -221,7 +222,7 @@ impl Demo {
     /// The demonstration itself.
     async fn show(&mut self) -> Result<()> {
         let Demo {
-            place,
+            directory,
             state,
             interrupt,
             progress,
@@ -231,12 +232,12 @@ impl Demo {
         let goal = DemoGoal {
             what: "the table demo_rows is replicated",
             reached: table_is_replicated,
-            patience: TABLE_MAX,
+            timeout: TABLE_MAX,
         };
         let seen = LastReport::default();
         let table = async {
             rows::create_table(&clients).await?;
-            until(&goal, state, place, &seen, interrupt).await
+            await_goal(&goal, state, directory, &seen, interrupt).await
         };
         let made = |_: &()| "table demo_rows made and replicated on every node".to_owned();
         progress
@@ -254,9 +255,9 @@ impl Demo {
         let arrivals = progress
             .phase("writing a row on each node", String::new, rows, arrived)
             .await?;
-        print(&format!("\n{}\n\n", arrivals.table()))?;
+        print_text(&format!("\n{}\n\n", arrivals.table()))?;
         self.status()?;
-        print(&self.lines())
+        print_text(&self.next_steps())
     }
 
     /// What the first node's agent says, as its own command line shows it.
@@ -264,7 +265,7 @@ impl Demo {
         let Some(node) = self.state.nodes.first() else {
             return Ok(());
         };
-        let socket = self.place.node(&node.name).agent_socket();
+        let socket = self.directory.node(&node.name).agent_socket();
         let mut command = Command::new(&self.state.program);
         // Its exit code says how healthy the mesh is, which is no matter here: the page is shown.
         command
@@ -277,13 +278,13 @@ impl Demo {
     }
 
     /// How to go on from here.
-    fn lines(&self) -> String {
+    fn next_steps(&self) -> String {
         let mut text = String::from("\n");
         for node in &self.state.nodes {
             text.push_str(&format!("{}  psql '{}'\n", node.name, self.state.dsn(node)));
         }
         if let Some(node) = self.state.nodes.first() {
-            let socket = self.place.node(&node.name).agent_socket();
+            let socket = self.directory.node(&node.name).agent_socket();
             text.push_str(&format!(
                 "status of {}:  pgaa-agent --socket {} status\n",
                 node.name,
@@ -298,34 +299,35 @@ impl Demo {
     }
 
     /// Tells what runs now.
-    fn tell(&self, json: bool) -> Result<()> {
+    fn print_summary(&self, json: bool) -> Result<()> {
         if json {
-            let text = serde_json::to_string_pretty(&self.state.document(&self.place))?;
-            return print(&format!("{text}\n"));
+            let text = serde_json::to_string_pretty(&self.state.document(&self.directory))?;
+            return print_text(&format!("{text}\n"));
         }
-        let directory = self.place.directory().display();
+        let directory = self.directory.directory().display();
         let text = format!(
             "{}one more node:  pgaa-agent demo add --dir {directory}\n\
              remove it all:  pgaa-agent demo down --dir {directory}\n",
-            self.lines()
+            self.next_steps()
         );
-        print(&text)
+        print_text(&text)
     }
 
     /// Clears up after a failure, and says what is left to look at.
-    async fn failed(&self, error: Error) -> Error {
-        let directory = self.place.directory().display();
+    async fn clean_up_after(&self, error: Error) -> Error {
+        let directory = self.directory.directory().display();
         if error.is::<Interrupted>() || nobody_reads(&error) {
-            return match teardown::remove(&self.place).await {
+            return match teardown::remove_demo(&self.directory).await {
                 Ok(()) => error,
                 Err(left) => left.context(format!("{error}, and not everything could be removed")),
             };
         }
         self.print_logs(&error);
-        let stopped = match teardown::stop(&self.state, &self.state.nodes, &self.place).await {
-            Ok(()) => "its processes were stopped".to_owned(),
-            Err(left) => format!("{left:#}"),
-        };
+        let stopped =
+            match teardown::stop_nodes(&self.state, &self.state.nodes, &self.directory).await {
+                Ok(()) => "its processes were stopped".to_owned(),
+                Err(left) => format!("{left:#}"),
+            };
         anyhow!(
             "{error:#}\nthe demo failed: {stopped}; everything else is kept in {directory}\n\
              remove it:  pgaa-agent demo down --dir {directory}"
@@ -338,12 +340,12 @@ impl Demo {
         if !error.is::<Interrupted>() {
             self.print_logs(&error);
         }
-        let stopped = match teardown::drop_node(&mut self.state, index, &self.place).await {
+        let stopped = match teardown::drop_node(&mut self.state, index, &self.directory).await {
             Ok(()) => "its processes were stopped".to_owned(),
             Err(left) => format!("{left:#}"),
         };
-        let membership = watch::forget(&self.state, &self.place, &name).await;
-        let directory = self.place.directory().display();
+        let membership = watch::remove_member(&self.state, &self.directory, &name).await;
+        let directory = self.directory.directory().display();
         anyhow!(
             "{error:#}\n{name} was not added: {stopped}{membership}; its files are kept in \
              {directory}/{name}"
@@ -351,7 +353,7 @@ impl Demo {
     }
 
     fn print_logs(&self, error: &Error) {
-        let logs = failure::logs(error, &self.state, &self.place, &self.owner);
+        let logs = failure::log_tails(error, &self.state, &self.directory, &self.owner);
         // Standard error may be closed; the error itself is returned all the same.
         let _ = io::stderr().write_all(logs.as_bytes());
     }
@@ -363,7 +365,7 @@ fn nobody_reads(error: &Error) -> bool {
     cause.is_some_and(|cause| cause.kind() == io::ErrorKind::BrokenPipe)
 }
 
-fn print(text: &str) -> Result<()> {
+fn print_text(text: &str) -> Result<()> {
     let mut out = io::stdout();
     out.write_all(text.as_bytes())
         .and_then(|()| out.flush())

@@ -3,9 +3,9 @@
 //! The steps are those of a machine: provision, start, run. Must not wait for the mesh.
 
 use super::interrupt::Interrupt;
-use super::place::{DemoDirectory, NodePlace};
+use super::place::{DemoDirectory, NodeDirectory};
 use super::ports::Reserved;
-use super::processes::Mark;
+use super::processes::ProcessIdentity;
 use super::render::agent_config;
 use super::state::{DemoNode, DemoState, Password};
 use crate::config::{self, MachineFacts, Settings, Sources};
@@ -35,7 +35,7 @@ const PRIVATE: u32 = 0o600;
 #[derive(Clone)]
 pub struct DemoNodePlan {
     name: String,
-    at: NodePlace,
+    at: NodeDirectory,
     config_text: String,
     program: PathBuf,
     bin_dir: PathBuf,
@@ -50,13 +50,13 @@ impl DemoNodePlan {
     pub fn new(
         state: &DemoState,
         node: &DemoNode,
-        place: &DemoDirectory,
+        directory: &DemoDirectory,
         owner: &Owner,
     ) -> DemoNodePlan {
         DemoNodePlan {
             name: node.name.clone(),
-            at: place.node(&node.name),
-            config_text: agent_config(state, node, place),
+            at: directory.node(&node.name),
+            config_text: agent_config(state, node, directory),
             program: state.program.clone(),
             bin_dir: state.bin_dir.clone(),
             port: node.ports.postgres,
@@ -78,7 +78,11 @@ impl DemoNodePlan {
     }
 
     /// Starts the server, and the agent, which waits for the server by itself.
-    pub fn start(&self, held: Reserved, interrupt: &Interrupt) -> Result<(Mark, Mark)> {
+    pub fn start(
+        &self,
+        held: Reserved,
+        interrupt: &Interrupt,
+    ) -> Result<(ProcessIdentity, ProcessIdentity)> {
         interrupt.check()?;
         let server = Server::new(&self.settings()?.postgres)?;
         // From here on the ports are the processes' own.
@@ -104,7 +108,7 @@ impl DemoNodePlan {
         command.current_dir(&self.at.directory);
     }
 
-    fn start_agent(&self) -> Result<Mark> {
+    fn start_agent(&self) -> Result<ProcessIdentity> {
         let log = OpenOptions::new()
             .append(true)
             .create(true)
@@ -119,18 +123,18 @@ impl DemoNodePlan {
             .stdout(log.try_clone()?)
             .stderr(log);
         let child = command.spawn().context("the agent can't be started")?;
-        Mark::of(child.id()).context("the agent ended as soon as it was started")
+        ProcessIdentity::of(child.id()).context("the agent ended as soon as it was started")
     }
 
     /// The first line of postmaster.pid is the process id of the server.
-    fn postmaster(&self) -> Result<Mark> {
+    fn postmaster(&self) -> Result<ProcessIdentity> {
         let file = self.at.data().join("postmaster.pid");
         let text = self.owner.run_as(|| fs::read_to_string(&file))??;
         let pid = text
             .lines()
             .next()
             .and_then(|line| line.trim().parse().ok());
-        pid.and_then(Mark::of)
+        pid.and_then(ProcessIdentity::of)
             .with_context(|| format!("{} names no server", file.display()))
     }
 
@@ -160,11 +164,11 @@ impl DemoNodePlan {
             let _ = stdin.write_all(text.as_bytes());
         }
         let output = child.wait_with_output()?;
-        let said = String::from_utf8_lossy(&output.stderr);
+        let message = String::from_utf8_lossy(&output.stderr);
         ensure!(
             output.status.success(),
             "the role for psql can't be made: {}",
-            said.trim()
+            message.trim()
         );
         Ok(())
     }
@@ -178,7 +182,7 @@ impl DemoNodePlan {
 
 /// A path of this very program that `owner` can start: a copy, where the program lies in a
 /// directory that is closed to others (root's home, say).
-pub fn program_for(owner: &Owner, place: &DemoDirectory) -> Result<PathBuf> {
+pub fn program_for(owner: &Owner, directory: &DemoDirectory) -> Result<PathBuf> {
     let program = std::env::current_exe().context("the path of this program is unknown")?;
     let reached =
         owner.run_as(|| fs::metadata(&program).is_ok() && File::open(&program).is_ok())?;
@@ -186,7 +190,7 @@ pub fn program_for(owner: &Owner, place: &DemoDirectory) -> Result<PathBuf> {
     if !geteuid().is_root() || (reached && for_all) {
         return Ok(program);
     }
-    let copy = place.program_copy();
+    let copy = directory.program_copy();
     fs::copy(&program, &copy).with_context(|| {
         format!(
             "{} can't be copied to {}",

@@ -27,7 +27,7 @@ pub struct DemoDirectory {
 
 /// The directory of one node in it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct NodePlace {
+pub struct NodeDirectory {
     /// `DIR/n1`; the agent's working directory.
     pub directory: PathBuf,
     /// `DIR/n1.toml`
@@ -36,7 +36,7 @@ pub struct NodePlace {
     pub agent_log: PathBuf,
 }
 
-impl NodePlace {
+impl NodeDirectory {
     /// The data directory.
     #[must_use]
     pub fn data(&self) -> PathBuf {
@@ -89,7 +89,7 @@ impl DemoDirectory {
     pub fn create(wanted: Option<&Path>, owner: &Owner) -> Result<DemoDirectory> {
         let directory = match wanted {
             Some(path) => std::path::absolute(path)?,
-            None => temporary(),
+            None => temporary_directory(),
         };
         check_path(&directory)?;
         let made = match fs::DirBuilder::new().mode(0o755).create(&directory) {
@@ -101,16 +101,16 @@ impl DemoDirectory {
         };
         // As the kernel names it: the arguments and working directories of our processes are
         // compared with paths below it.
-        let place = DemoDirectory {
+        let demo_dir = DemoDirectory {
             directory: fs::canonicalize(&directory)?,
         };
-        check_path(&place.directory)?;
-        let prepared = place.prepare(owner);
+        check_path(&demo_dir.directory)?;
+        let prepared = demo_dir.prepare(owner);
         if prepared.is_err() && made {
             // The first error is the one that counts.
-            let _ = fs::remove_dir_all(&place.directory);
+            let _ = fs::remove_dir_all(&demo_dir.directory);
         }
-        prepared.map(|()| place)
+        prepared.map(|()| demo_dir)
     }
 
     fn prepare(&self, owner: &Owner) -> Result<()> {
@@ -197,8 +197,8 @@ impl DemoDirectory {
 
     /// The place of a node.
     #[must_use]
-    pub fn node(&self, name: &str) -> NodePlace {
-        NodePlace {
+    pub fn node(&self, name: &str) -> NodeDirectory {
+        NodeDirectory {
             directory: self.directory.join(name),
             config: self.directory.join(format!("{name}.toml")),
             agent_log: self.logs().join(format!("{name}-agent.log")),
@@ -237,7 +237,7 @@ impl DemoDirectory {
 }
 
 /// A new directory's name. `/var/tmp` lies on a disk where `/tmp` may lie in memory.
-fn temporary() -> PathBuf {
+fn temporary_directory() -> PathBuf {
     let parent =
         std::env::var_os("TMPDIR").map_or_else(|| PathBuf::from("/var/tmp"), PathBuf::from);
     parent.join(format!(
@@ -293,10 +293,10 @@ mod tests {
 
     #[test]
     fn the_longest_socket_is_the_longest() {
-        let place = DemoDirectory {
+        let directory = DemoDirectory {
             directory: PathBuf::from("/d"),
         };
-        let node = place.node("n99");
+        let node = directory.node("n99");
         let longest = 2 + LONGEST_SOCKET.len();
         assert_eq!(
             node.sockets().join(".s.PGSQL.65535").as_os_str().len(),
@@ -312,19 +312,19 @@ mod tests {
         let directory = parent.path().join("x");
         let owner = Owner::of(&directory).unwrap();
         assert!(DemoDirectory::open(&directory).is_err());
-        let place = DemoDirectory::create(Some(&directory), &owner).unwrap();
+        let demo_dir = DemoDirectory::create(Some(&directory), &owner).unwrap();
         assert_eq!(
             DemoDirectory::open(&directory).unwrap().directory(),
             fs::canonicalize(&directory).unwrap()
         );
-        let held = place.lock().unwrap();
-        assert!(place.lock().is_err(), "the lock was given twice");
+        let held = demo_dir.lock().unwrap();
+        assert!(demo_dir.lock().is_err(), "the lock was given twice");
         drop(held);
         let error = DemoDirectory::create(Some(&directory), &owner)
             .unwrap_err()
             .to_string();
         assert!(error.contains("demo down --dir"), "{error}");
-        place.remove().await.unwrap();
+        demo_dir.remove().await.unwrap();
         assert!(!directory.exists());
         fs::create_dir(&directory).unwrap();
         fs::write(directory.join("precious"), "").unwrap();

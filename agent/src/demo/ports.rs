@@ -46,11 +46,12 @@ pub struct Reserved {
 }
 
 /// Reserves the ports of one node.
-pub fn reserve() -> Result<Reserved> {
-    let range = choices(&fs::read_to_string(EPHEMERAL).unwrap_or_default());
-    let (postgres, postgres_held) = search(&range, tcp)?;
-    let (grpc, (grpc_held, gossip_held)) = search(&range, |port| Some((tcp(port)?, udp(port)?)))?;
-    let (http, http_held) = search(&range, tcp)?;
+pub fn reserve_ports() -> Result<Reserved> {
+    let range = candidate_range(&fs::read_to_string(EPHEMERAL).unwrap_or_default());
+    let (postgres, postgres_held) = find_free_port(&range, bind_tcp)?;
+    let (grpc, (grpc_held, gossip_held)) =
+        find_free_port(&range, |port| Some((bind_tcp(port)?, bind_udp(port)?)))?;
+    let (http, http_held) = find_free_port(&range, bind_tcp)?;
     Ok(Reserved {
         ports: DemoPorts {
             postgres,
@@ -64,7 +65,7 @@ pub fn reserve() -> Result<Reserved> {
 
 /// The ports to choose from, given the kernel's two numbers: those that no outgoing connection
 /// can get by chance between our letting go of one and the server's taking it.
-fn choices(ephemeral: &str) -> Range<u16> {
+fn candidate_range(ephemeral: &str) -> Range<u16> {
     let low = ephemeral
         .split_whitespace()
         .next()
@@ -75,7 +76,7 @@ fn choices(ephemeral: &str) -> Range<u16> {
     }
 }
 
-fn search<T>(range: &Range<u16>, hold: impl Fn(u16) -> Option<T>) -> Result<(u16, T)> {
+fn find_free_port<T>(range: &Range<u16>, hold: impl Fn(u16) -> Option<T>) -> Result<(u16, T)> {
     for _ in 0..TRIES_MAX {
         let port = rand::random_range(range.clone());
         if let Some(held) = hold(port) {
@@ -89,18 +90,18 @@ fn search<T>(range: &Range<u16>, hold: impl Fn(u16) -> Option<T>) -> Result<(u16
     )
 }
 
-fn tcp(port: u16) -> Option<TcpListener> {
+fn bind_tcp(port: u16) -> Option<TcpListener> {
     TcpListener::bind(DemoPorts::local(port)).ok()
 }
 
-fn udp(port: u16) -> Option<UdpSocket> {
+fn bind_udp(port: u16) -> Option<UdpSocket> {
     UdpSocket::bind(DemoPorts::local(port)).ok()
 }
 
 /// Reserves the ports of several nodes.
 pub fn reserve_for(nodes: u16) -> Result<Vec<Reserved>> {
     (0..nodes)
-        .map(|_| reserve().context("ports for a node"))
+        .map(|_| reserve_ports().context("ports for a node"))
         .collect()
 }
 
@@ -110,10 +111,10 @@ mod tests {
 
     #[test]
     fn outgoing_connections_cannot_get_a_chosen_port() {
-        assert_eq!(choices("32768\t60999\n"), 10_000..32_768);
-        assert_eq!(choices("1024 65535"), 10_000..65_535);
-        assert_eq!(choices(""), 10_000..65_535);
-        assert_eq!(choices("x y"), 10_000..65_535);
+        assert_eq!(candidate_range("32768\t60999\n"), 10_000..32_768);
+        assert_eq!(candidate_range("1024 65535"), 10_000..65_535);
+        assert_eq!(candidate_range(""), 10_000..65_535);
+        assert_eq!(candidate_range("x y"), 10_000..65_535);
     }
 
     #[test]
@@ -122,9 +123,9 @@ mod tests {
         let ports: Vec<DemoPorts> = reserved.iter().map(|held| held.ports).collect();
         for held in &ports {
             for port in [held.postgres, held.grpc, held.http] {
-                assert!(tcp(port).is_none(), "{port} could be taken twice");
+                assert!(bind_tcp(port).is_none(), "{port} could be taken twice");
             }
-            assert!(udp(held.grpc).is_none());
+            assert!(bind_udp(held.grpc).is_none());
         }
         let mut all: Vec<u16> = ports
             .iter()
@@ -134,6 +135,6 @@ mod tests {
         all.dedup();
         assert_eq!(all.len(), 9);
         drop(reserved);
-        assert!(tcp(ports[0].postgres).is_some() && udp(ports[0].grpc).is_some());
+        assert!(bind_tcp(ports[0].postgres).is_some() && bind_udp(ports[0].grpc).is_some());
     }
 }

@@ -18,11 +18,11 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 /// How often is looked whether processes are gone.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_EVERY: Duration = Duration::from_millis(20);
 
 /// One process, recognisable after its id was used again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Mark {
+pub struct ProcessIdentity {
     /// Its id.
     pub pid: u32,
     /// When it started, in clock ticks since boot: field 22 of `/proc/PID/stat` (proc(5)).
@@ -36,7 +36,7 @@ struct Stat {
     start_ticks: u64,
 }
 
-fn stat(pid: u32) -> Option<Stat> {
+fn read_stat(pid: u32) -> Option<Stat> {
     parse_stat(&fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)
 }
 
@@ -51,11 +51,11 @@ fn parse_stat(text: &str) -> Option<Stat> {
     })
 }
 
-impl Mark {
+impl ProcessIdentity {
     /// The mark of a process that runs now.
     #[must_use]
-    pub fn of(pid: u32) -> Option<Mark> {
-        stat(pid).map(|stat| Mark {
+    pub fn of(pid: u32) -> Option<ProcessIdentity> {
+        read_stat(pid).map(|stat| ProcessIdentity {
             pid,
             start_ticks: stat.start_ticks,
         })
@@ -64,7 +64,7 @@ impl Mark {
     /// Does this very process still run? One that only waits to be reaped doesn't.
     #[must_use]
     pub fn is_alive(&self) -> bool {
-        stat(self.pid).is_some_and(|stat| {
+        read_stat(self.pid).is_some_and(|stat| {
             stat.start_ticks == self.start_ticks && !matches!(stat.state, 'Z' | 'X')
         })
     }
@@ -83,7 +83,7 @@ impl Mark {
 
 /// What makes a process the demo's.
 #[derive(Debug, Clone, Default)]
-pub struct Signs {
+pub struct ProcessCriteria {
     /// Where PostgreSQL's programs lie, as the kernel names it.
     pub bin_dir: PathBuf,
     /// The agent's program.
@@ -98,27 +98,27 @@ pub struct Signs {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DemoProcesses {
     /// Agents, and programs of PostgreSQL that make or start a server.
-    pub starters: BTreeSet<Mark>,
+    pub starters: BTreeSet<ProcessIdentity>,
     /// Servers: those of their processes that no other one of them started.
-    pub servers: BTreeSet<Mark>,
+    pub servers: BTreeSet<ProcessIdentity>,
     /// All processes of servers.
-    pub server_processes: BTreeSet<Mark>,
+    pub server_processes: BTreeSet<ProcessIdentity>,
 }
 
 /// Looks for them.
 #[must_use]
-pub fn find(signs: &Signs) -> DemoProcesses {
+pub fn find_processes(signs: &ProcessCriteria) -> DemoProcesses {
     let mut found = DemoProcesses::default();
     let mut children = Vec::new();
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
     for pid in pids {
-        let Some(mark) = Mark::of(pid).filter(Mark::is_alive) else {
+        let Some(mark) = ProcessIdentity::of(pid).filter(ProcessIdentity::is_alive) else {
             continue;
         };
         if signs.is_server(pid) {
             found.server_processes.insert(mark);
-            children.push((mark, stat(pid).map_or(0, |stat| stat.parent)));
+            children.push((mark, read_stat(pid).map_or(0, |stat| stat.parent)));
         } else if signs.is_agent(pid) || signs.is_tool(pid) {
             found.starters.insert(mark);
         }
@@ -131,23 +131,26 @@ pub fn find(signs: &Signs) -> DemoProcesses {
     found
 }
 
-impl Signs {
+impl ProcessCriteria {
     /// A server, or one of its children; it names its directory until it works in it.
     fn is_server(&self, pid: u32) -> bool {
         let works_in = fs::read_link(format!("/proc/{pid}/cwd"));
         let ours = works_in.is_ok_and(|path| self.data_dirs.contains(&path));
-        (ours || has_word(pid, &self.data_dirs)) && runs(pid, &self.bin_dir.join("postgres"))
+        (ours || has_word(pid, &self.data_dirs))
+            && runs_program(pid, &self.bin_dir.join("postgres"))
     }
 
     /// initdb or pg_ctl. They outlive a demo that is killed.
     fn is_tool(&self, pid: u32) -> bool {
         let tools = ["initdb", "pg_ctl"];
         has_word(pid, &self.data_dirs)
-            && tools.iter().any(|name| runs(pid, &self.bin_dir.join(name)))
+            && tools
+                .iter()
+                .any(|name| runs_program(pid, &self.bin_dir.join(name)))
     }
 
     fn is_agent(&self, pid: u32) -> bool {
-        has_word(pid, &self.configs) && runs(pid, &self.agent_program)
+        has_word(pid, &self.configs) && runs_program(pid, &self.agent_program)
     }
 }
 
@@ -159,7 +162,7 @@ fn has_word(pid: u32, paths: &BTreeSet<PathBuf>) -> bool {
 }
 
 /// Does the process run this program, or one that was replaced in its place since?
-fn runs(pid: u32, program: &Path) -> bool {
+fn runs_program(pid: u32, program: &Path) -> bool {
     let Ok(path) = fs::read_link(format!("/proc/{pid}/exe")) else {
         return false;
     };
@@ -168,18 +171,18 @@ fn runs(pid: u32, program: &Path) -> bool {
     plain == program.as_os_str().as_bytes()
 }
 
-/// Waits until none of the processes that `look` finds is left; returns those that are after
-/// `patience`.
+/// Waits until none of the processes that `read` finds is left; returns those that are after
+/// `time_limit`.
 pub async fn await_end(
-    mut look: impl FnMut() -> BTreeSet<Mark>,
-    patience: Duration,
-) -> BTreeSet<Mark> {
-    let mut left = look();
+    mut read: impl FnMut() -> BTreeSet<ProcessIdentity>,
+    time_limit: Duration,
+) -> BTreeSet<ProcessIdentity> {
+    let mut left = read();
     let mut waited = Duration::ZERO;
-    while !left.is_empty() && waited < patience {
-        sleep(LOOK_EVERY).await;
-        waited += LOOK_EVERY;
-        left = look();
+    while !left.is_empty() && waited < time_limit {
+        sleep(POLL_EVERY).await;
+        waited += POLL_EVERY;
+        left = read();
     }
     left
 }
@@ -202,9 +205,9 @@ mod tests {
     #[tokio::test]
     async fn a_process_is_known_by_its_start_and_ended() {
         let mut child = Command::new("sleep").arg("60").spawn().unwrap();
-        let mark = Mark::of(child.id()).unwrap();
+        let mark = ProcessIdentity::of(child.id()).unwrap();
         assert!(mark.is_alive());
-        let other = Mark {
+        let other = ProcessIdentity {
             start_ticks: mark.start_ticks + 1,
             ..mark
         };
@@ -214,7 +217,12 @@ mod tests {
             mark.is_alive(),
             "a process with another start was signalled"
         );
-        let alive = || [mark].into_iter().filter(Mark::is_alive).collect();
+        let alive = || {
+            [mark]
+                .into_iter()
+                .filter(ProcessIdentity::is_alive)
+                .collect()
+        };
         assert_eq!(await_end(alive, Duration::from_millis(40)).await.len(), 1);
         mark.signal(Signal::SIGTERM).unwrap();
         assert!(await_end(alive, Duration::from_secs(5)).await.is_empty());
@@ -238,24 +246,24 @@ mod tests {
             .current_dir(&data)
             .spawn()
             .unwrap();
-        let mut signs = Signs {
+        let mut signs = ProcessCriteria {
             bin_dir: programs,
             data_dirs: BTreeSet::from([data]),
-            ..Signs::default()
+            ..ProcessCriteria::default()
         };
         // The child may not have reached its program yet.
-        while !runs(child.id(), &program) {
+        while !runs_program(child.id(), &program) {
             std::thread::yield_now();
         }
-        let found = find(&signs);
+        let found = find_processes(&signs);
         assert_eq!(
             found.servers,
-            BTreeSet::from([Mark::of(child.id()).unwrap()])
+            BTreeSet::from([ProcessIdentity::of(child.id()).unwrap()])
         );
         assert_eq!(found.server_processes, found.servers);
         assert!(found.starters.is_empty());
         signs.data_dirs = BTreeSet::from([directory]);
-        assert_eq!(find(&signs), DemoProcesses::default());
+        assert_eq!(find_processes(&signs), DemoProcesses::default());
         child.kill().unwrap();
         child.wait().unwrap();
     }

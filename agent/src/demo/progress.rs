@@ -33,7 +33,7 @@ pub struct DemoProgress {
     redraws: bool,
     clocks: Clocks,
     phase_began: Mono,
-    told: String,
+    reported: String,
 }
 
 impl DemoProgress {
@@ -50,12 +50,12 @@ impl DemoProgress {
             redraws,
             clocks,
             phase_began: clocks.mono(),
-            told: String::new(),
+            reported: String::new(),
         }
     }
 
     /// One line that isn't a phase.
-    pub fn say(&self, line: &str) {
+    pub fn print_line(&self, line: &str) {
         self.write(&format!("{line}\n"));
     }
 
@@ -70,7 +70,7 @@ impl DemoProgress {
         summary: impl FnOnce(&T) -> String,
     ) -> Result<T> {
         self.phase_began = self.clocks.mono();
-        self.told.clear();
+        self.reported.clear();
         let mut ticks = interval(REDRAW);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
         tokio::pin!(work);
@@ -103,11 +103,11 @@ impl DemoProgress {
             detail => format!("{doing}: {detail}"),
         };
         if self.redraws {
-            let line = cut(&self.line(&text));
+            let line = truncate_line(&self.line(&text));
             self.write(&format!("{ERASE_LINE}{line}"));
-        } else if !detail.is_empty() && self.told != detail {
+        } else if !detail.is_empty() && self.reported != detail {
             self.write(&format!("{}\n", self.line(&text)));
-            detail.clone_into(&mut self.told);
+            detail.clone_into(&mut self.reported);
         }
     }
 
@@ -130,6 +130,6 @@ fn print_to(stream: &mut impl Write, text: &str) -> io::Result<()> {
     stream.flush()
 }
 
-fn cut(line: &str) -> String {
+fn truncate_line(line: &str) -> String {
     line.chars().take(COLUMNS_MAX).collect()
 }

@@ -2,7 +2,7 @@
 //!
 //! Pure text; must not write it.
 
-use super::place::{DemoDirectory, NodePlace};
+use super::place::{DemoDirectory, NodeDirectory};
 use super::ports::DemoPorts;
 use super::state::{CLUSTER, DATABASE, DemoNode, DemoState, ROLE};
 use std::path::Path;
@@ -10,19 +10,19 @@ use toml_edit::{Array, DocumentMut, Item, Table, value};
 
 /// The agent's configuration.
 #[must_use]
-pub fn agent_config(state: &DemoState, node: &DemoNode, place: &DemoDirectory) -> String {
-    let at = place.node(&node.name);
+pub fn agent_config(state: &DemoState, node: &DemoNode, directory: &DemoDirectory) -> String {
+    let at = directory.node(&node.name);
     let mut file = DocumentMut::new();
-    file["cluster"] = Item::Table(cluster(state, place));
-    file["node"] = Item::Table(section([("name", value(&node.name))]));
-    file["postgres"] = Item::Table(postgres(state, node, &at));
-    file["network"] = Item::Table(network(node.ports));
-    file["paths"] = Item::Table(section([
-        ("state_dir", path(&at.state())),
-        ("run_dir", path(&at.run())),
+    file["cluster"] = Item::Table(cluster_section(state, directory));
+    file["node"] = Item::Table(toml_section([("name", value(&node.name))]));
+    file["postgres"] = Item::Table(postgres_section(state, node, &at));
+    file["network"] = Item::Table(network_section(node.ports));
+    file["paths"] = Item::Table(toml_section([
+        ("state_dir", path_item(&at.state())),
+        ("run_dir", path_item(&at.run())),
     ]));
     // Several servers share one machine. Data stays as safe as with the defaults.
-    file["parameters"] = Item::Table(section([
+    file["parameters"] = Item::Table(toml_section([
         ("shared_buffers", value("16MB")),
         ("max_wal_size", value("256MB")),
         ("min_wal_size", value("32MB")),
@@ -30,28 +30,28 @@ pub fn agent_config(state: &DemoState, node: &DemoNode, place: &DemoDirectory) -
     file.to_string()
 }
 
-fn section<const N: usize>(entries: [(&str, Item); N]) -> Table {
+fn toml_section<const N: usize>(entries: [(&str, Item); N]) -> Table {
     Table::from_iter(entries)
 }
 
-fn path(path: &Path) -> Item {
+fn path_item(path: &Path) -> Item {
     // `DemoDirectory` refuses directories that aren't UTF-8.
     value(path.to_string_lossy().into_owned())
 }
 
-fn cluster(state: &DemoState, place: &DemoDirectory) -> Table {
-    section([
+fn cluster_section(state: &DemoState, directory: &DemoDirectory) -> Table {
+    toml_section([
         ("name", value(CLUSTER)),
         (
             "bootstrap_expect",
             value(i64::try_from(state.founders).unwrap_or(i64::MAX)),
         ),
         ("seeds", value(Array::from_iter(state.seeds()))),
-        ("token_file", path(&place.token_file())),
+        ("token_file", path_item(&directory.token_file())),
     ])
 }
 
-fn postgres(state: &DemoState, node: &DemoNode, at: &NodePlace) -> Table {
+fn postgres_section(state: &DemoState, node: &DemoNode, at: &NodeDirectory) -> Table {
     let pg_ctl = state.bin_dir.join("pg_ctl").to_string_lossy().into_owned();
     let data = at.data().to_string_lossy().into_owned();
     let restart = [
@@ -62,12 +62,12 @@ fn postgres(state: &DemoState, node: &DemoNode, at: &NodePlace) -> Table {
         "--pgdata",
         data.as_str(),
     ];
-    section([
+    toml_section([
         ("database", value(DATABASE)),
-        ("data_dir", path(&at.data())),
-        ("config_dir", path(&at.data())),
-        ("bin_dir", path(&state.bin_dir)),
-        ("socket_dir", path(&at.sockets())),
+        ("data_dir", path_item(&at.data())),
+        ("config_dir", path_item(&at.data())),
+        ("bin_dir", path_item(&state.bin_dir)),
+        ("socket_dir", path_item(&at.sockets())),
         ("port", value(i64::from(node.ports.postgres))),
         ("superuser", value("postgres")),
         ("owner", value(ROLE)),
@@ -75,8 +75,8 @@ fn postgres(state: &DemoState, node: &DemoNode, at: &NodePlace) -> Table {
     ])
 }
 
-fn network(ports: DemoPorts) -> Table {
-    section([
+fn network_section(ports: DemoPorts) -> Table {
+    toml_section([
         ("listen", value("127.0.0.1")),
         ("advertise", value("127.0.0.1")),
         ("grpc_port", value(i64::from(ports.grpc))),
@@ -100,7 +100,7 @@ mod tests {
         let parent = tempfile::tempdir().unwrap();
         fs::set_permissions(parent.path(), fs::Permissions::from_mode(0o755)).unwrap();
         let directory = parent.path().join("a demo");
-        let place =
+        let demo_dir =
             DemoDirectory::create(Some(&directory), &Owner::of(&directory).unwrap()).unwrap();
         let ports = |n: u16| DemoPorts {
             postgres: 10 * n,
@@ -111,8 +111,8 @@ mod tests {
         let mut state = DemoState::new("/pg/bin".into(), "/x".into(), &founders);
         state.append(ports(10));
         let node = &state.nodes[9];
-        let at = place.node(&node.name);
-        fs::write(&at.config, agent_config(&state, node, &place)).unwrap();
+        let at = demo_dir.node(&node.name);
+        fs::write(&at.config, agent_config(&state, node, &demo_dir)).unwrap();
         let sources = Sources::single(&at.config);
         let settings = load(&sources, &MachineFacts::of_machine(&sources))
             .unwrap()
@@ -121,7 +121,7 @@ mod tests {
         assert_eq!(settings.policy.expect, 9);
         assert!(matches!(&settings.policy.founding_set, FoundingSet::Addresses(a) if a.len() == 9));
         assert_eq!(settings.seeds[8], Seed::Address(DemoPorts::local(91)));
-        assert_eq!(settings.token_files, [place.token_file()]);
+        assert_eq!(settings.token_files, [demo_dir.token_file()]);
         assert_eq!(settings.paths.agent_socket(), at.agent_socket());
         assert_eq!(settings.postgres.data_dir, at.data());
         assert_eq!(settings.postgres.config_dir, at.data());

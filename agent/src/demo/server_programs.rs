@@ -12,8 +12,8 @@ use std::process::Command;
 const DEBIAN: &str = "/usr/lib/postgresql";
 
 /// Where the programs of the newest server lie that has pglogical.
-pub fn find() -> Result<PathBuf> {
-    match choose(&installed(Path::new(DEBIAN))) {
+pub fn find_bin_dir() -> Result<PathBuf> {
+    match choose_newest(&installed_servers(Path::new(DEBIAN))) {
         Ok(bin_dir) => Ok(bin_dir),
         Err(missing) => match beyond_debian() {
             Some(bin_dir) => Ok(bin_dir),
@@ -30,7 +30,7 @@ struct InstalledServer {
     has_pglogical: bool,
 }
 
-fn installed(root: &Path) -> Vec<InstalledServer> {
+fn installed_servers(root: &Path) -> Vec<InstalledServer> {
     let entries = fs::read_dir(root).into_iter().flatten().flatten();
     let servers = entries.filter_map(|entry| {
         let version = entry.file_name().to_str()?.parse().ok()?;
@@ -49,7 +49,7 @@ fn installed(root: &Path) -> Vec<InstalledServer> {
     servers.collect()
 }
 
-fn choose(servers: &[InstalledServer]) -> Result<PathBuf, String> {
+fn choose_newest(servers: &[InstalledServer]) -> Result<PathBuf, String> {
     let newest = |wanted: &dyn Fn(&&InstalledServer) -> bool| {
         servers
             .iter()
@@ -74,11 +74,11 @@ fn choose(servers: &[InstalledServer]) -> Result<PathBuf, String> {
 
 /// A server of another distribution, as `pg_config` in the search path tells.
 fn beyond_debian() -> Option<PathBuf> {
-    let ask = |question: &str| {
+    let call = |question: &str| {
         let output = Command::new("pg_config").arg(question).output().ok()?;
         Some(PathBuf::from(String::from_utf8(output.stdout).ok()?.trim()))
     };
-    let (bin_dir, libraries) = (ask("--bindir")?, ask("--pkglibdir")?);
+    let (bin_dir, libraries) = (call("--bindir")?, call("--pkglibdir")?);
     let usable = bin_dir.join("initdb").exists() && libraries.join("pglogical.so").exists();
     usable.then_some(bin_dir)
 }
@@ -98,13 +98,13 @@ mod tests {
     #[test]
     fn the_newest_with_pglogical_is_taken_and_a_missing_package_named() {
         let servers = [server(15, true), server(9, true), server(17, false)];
-        assert_eq!(choose(&servers), Ok("/15/bin".into()));
-        let missing = choose(&servers[2..]).unwrap_err();
+        assert_eq!(choose_newest(&servers), Ok("/15/bin".into()));
+        let missing = choose_newest(&servers[2..]).unwrap_err();
         assert!(
             missing.ends_with("apt-get install postgresql-17-pglogical"),
             "{missing}"
         );
-        let missing = choose(&[]).unwrap_err();
+        let missing = choose_newest(&[]).unwrap_err();
         assert!(missing.ends_with("-pglogical"), "{missing}");
     }
 
@@ -117,7 +117,7 @@ mod tests {
         for program in ["initdb", "pg_ctl", "postgres", "psql"] {
             fs::write(root.path().join("15/bin").join(program), "").unwrap();
         }
-        let found = installed(root.path());
+        let found = installed_servers(root.path());
         assert_eq!(found.len(), 1);
         assert!(found[0].version == 15 && !found[0].has_pglogical);
     }

@@ -4,7 +4,7 @@
 
 use super::place::DemoDirectory;
 use super::ports::DemoPorts;
-use super::processes::Mark;
+use super::processes::ProcessIdentity;
 use crate::durable;
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
@@ -47,9 +47,9 @@ pub struct DemoNode {
     /// Its ports.
     pub ports: DemoPorts,
     /// Its agent, once started.
-    pub agent: Option<Mark>,
+    pub agent: Option<ProcessIdentity>,
     /// Its server's postmaster, once started.
-    pub server: Option<Mark>,
+    pub server: Option<ProcessIdentity>,
 }
 
 /// Everything the demo knows of itself.
@@ -103,14 +103,14 @@ impl DemoState {
     }
 
     /// Reads it; `None` where the demo broke off before it was written.
-    pub fn read(place: &DemoDirectory) -> Result<Option<DemoState>> {
-        Ok(durable::read_json(&place.state_file())?)
+    pub fn read(directory: &DemoDirectory) -> Result<Option<DemoState>> {
+        Ok(durable::read_json(&directory.state_file())?)
     }
 
     /// Reads it where there has to be one.
-    pub fn of(place: &DemoDirectory) -> Result<DemoState> {
-        DemoState::read(place)?.with_context(|| {
-            let shown = place.directory().display();
+    pub fn of(directory: &DemoDirectory) -> Result<DemoState> {
+        DemoState::read(directory)?.with_context(|| {
+            let shown = directory.directory().display();
             format!(
                 "the demo in {shown} never started; pgaa-agent demo down --dir {shown} removes it"
             )
@@ -118,8 +118,8 @@ impl DemoState {
     }
 
     /// Writes it.
-    pub fn write(&self, place: &DemoDirectory) -> Result<()> {
-        Ok(durable::write_json(&place.state_file(), self)?)
+    pub fn write(&self, directory: &DemoDirectory) -> Result<()> {
+        Ok(durable::write_json(&directory.state_file(), self)?)
     }
 
     /// The gRPC addresses of the founders: the seeds of every node, the later ones' as well.
@@ -143,9 +143,9 @@ impl DemoState {
 
     /// The document for programs.
     #[must_use]
-    pub fn document(&self, place: &DemoDirectory) -> serde_json::Value {
+    pub fn document(&self, demo_dir: &DemoDirectory) -> serde_json::Value {
         let node = |node: &DemoNode| {
-            let at = place.node(&node.name);
+            let at = demo_dir.node(&node.name);
             json!({
                 "name": node.name,
                 "dsn": self.dsn(node),
@@ -158,7 +158,7 @@ impl DemoState {
         };
         json!({
             "schema_version": SCHEMA_VERSION,
-            "dir": place.directory(),
+            "dir": demo_dir.directory(),
             "nodes": self.nodes.iter().map(node).collect::<Vec<_>>(),
         })
     }
@@ -201,14 +201,14 @@ mod tests {
         let mode = std::fs::Permissions::from_mode(0o755);
         std::fs::set_permissions(parent.path(), mode).unwrap();
         let directory = parent.path().join("d");
-        let place =
+        let demo_dir =
             DemoDirectory::create(Some(&directory), &Owner::of(&directory).unwrap()).unwrap();
         let mut state = state();
-        state.nodes[0].agent = Some(Mark {
+        state.nodes[0].agent = Some(ProcessIdentity {
             pid: 7,
             start_ticks: 9,
         });
-        let document = state.document(&place);
+        let document = state.document(&demo_dir);
         let keys = |value: &serde_json::Value| -> Vec<String> {
             value.as_object().unwrap().keys().cloned().collect()
         };
@@ -240,13 +240,13 @@ mod tests {
             (&node["grpc"], &node["http"]),
             (&json!("127.0.0.1:11"), &json!("127.0.0.1:12"))
         );
-        state.write(&place).unwrap();
-        let mode = std::fs::metadata(place.state_file())
+        state.write(&demo_dir).unwrap();
+        let mode = std::fs::metadata(demo_dir.state_file())
             .unwrap()
             .permissions()
             .mode();
         assert_eq!(mode & 0o777, 0o600);
-        assert!(DemoState::of(&place).unwrap() == state);
+        assert!(DemoState::of(&demo_dir).unwrap() == state);
     }
 
     #[test]

@@ -4,7 +4,9 @@
 //! demo that was killed, is cleared away as well.
 
 use super::place::DemoDirectory;
-use super::processes::{DemoProcesses, Mark, Signs, await_end, find};
+use super::processes::{
+    DemoProcesses, ProcessCriteria, ProcessIdentity, await_end, find_processes,
+};
 use super::state::{DemoNode, DemoState};
 use anyhow::{Result, ensure};
 use nix::sys::signal::Signal;
@@ -13,56 +15,60 @@ use std::fs;
 use std::time::Duration;
 
 /// How long an agent has to end by itself.
-const AGENT_PATIENCE: Duration = Duration::from_secs(5);
+const AGENT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a server has: it only has to end its children.
-const SERVER_PATIENCE: Duration = Duration::from_secs(10);
+const SERVER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Nothing outlives SIGKILL, but the kernel needs a moment.
-const KILL_PATIENCE: Duration = Duration::from_secs(10);
+const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Ends all processes of these nodes.
-pub async fn stop(state: &DemoState, nodes: &[DemoNode], place: &DemoDirectory) -> Result<()> {
-    let signs = signs(state, nodes, place);
-    let marked = |pick: fn(&DemoNode) -> Option<Mark>| {
+pub async fn stop_nodes(
+    state: &DemoState,
+    nodes: &[DemoNode],
+    directory: &DemoDirectory,
+) -> Result<()> {
+    let signs = process_signs(state, nodes, directory);
+    let marked = |pick: fn(&DemoNode) -> Option<ProcessIdentity>| {
         nodes
             .iter()
             .filter_map(pick)
-            .filter(Mark::is_alive)
-            .collect::<BTreeSet<Mark>>()
+            .filter(ProcessIdentity::is_alive)
+            .collect::<BTreeSet<ProcessIdentity>>()
     };
     let starters = || {
-        let mut starters = find(&signs).starters;
+        let mut starters = find_processes(&signs).starters;
         starters.extend(marked(|node| node.agent));
         starters
     };
-    end(starters, starters, Signal::SIGTERM, AGENT_PATIENCE).await?;
+    terminate_processes(starters, starters, Signal::SIGTERM, AGENT_TIMEOUT).await?;
     let found = || {
         let DemoProcesses {
             mut servers,
             mut server_processes,
             ..
-        } = find(&signs);
+        } = find_processes(&signs);
         servers.extend(marked(|node| node.server));
         server_processes.extend(marked(|node| node.server));
         (servers, server_processes)
     };
     // The data is thrown away, so no checkpoint: an immediate shutdown.
-    end(|| found().0, || found().1, Signal::SIGQUIT, SERVER_PATIENCE).await
+    terminate_processes(|| found().0, || found().1, Signal::SIGQUIT, SERVER_TIMEOUT).await
 }
 
 /// Sends `signal` to what `told` finds, waits for all that `gone` finds, and kills the rest.
-async fn end(
-    told: impl Fn() -> BTreeSet<Mark>,
-    gone: impl Fn() -> BTreeSet<Mark>,
+async fn terminate_processes(
+    told: impl Fn() -> BTreeSet<ProcessIdentity>,
+    gone: impl Fn() -> BTreeSet<ProcessIdentity>,
     signal: Signal,
-    patience: Duration,
+    time_limit: Duration,
 ) -> Result<()> {
     for mark in told() {
         mark.signal(signal)?;
     }
-    for mark in await_end(&gone, patience).await {
+    for mark in await_end(&gone, time_limit).await {
         mark.signal(Signal::SIGKILL)?;
     }
-    let left = await_end(&gone, KILL_PATIENCE).await;
+    let left = await_end(&gone, KILL_TIMEOUT).await;
     let pids: Vec<String> = left.iter().map(|mark| mark.pid.to_string()).collect();
     ensure!(
         pids.is_empty(),
@@ -73,33 +79,41 @@ async fn end(
 }
 
 /// What makes a process one of these nodes'.
-pub fn signs(state: &DemoState, nodes: &[DemoNode], place: &DemoDirectory) -> Signs {
-    Signs {
+pub fn process_signs(
+    state: &DemoState,
+    nodes: &[DemoNode],
+    directory: &DemoDirectory,
+) -> ProcessCriteria {
+    ProcessCriteria {
         bin_dir: fs::canonicalize(&state.bin_dir).unwrap_or_else(|_| state.bin_dir.clone()),
         agent_program: state.program.clone(),
         data_dirs: nodes
             .iter()
-            .map(|node| place.node(&node.name).data())
+            .map(|node| directory.node(&node.name).data())
             .collect(),
         configs: nodes
             .iter()
-            .map(|node| place.node(&node.name).config)
+            .map(|node| directory.node(&node.name).config)
             .collect(),
     }
 }
 
 /// Ends everything and removes the directory.
-pub async fn remove(place: &DemoDirectory) -> Result<()> {
-    if let Some(state) = DemoState::read(place)? {
-        stop(&state, &state.nodes, place).await?;
+pub async fn remove_demo(directory: &DemoDirectory) -> Result<()> {
+    if let Some(state) = DemoState::read(directory)? {
+        stop_nodes(&state, &state.nodes, directory).await?;
     }
-    place.remove().await
+    directory.remove().await
 }
 
 /// Ends the processes of one node that didn't get to be part of the demo, and lets go of it. Its
 /// files stay until the whole directory goes.
-pub async fn drop_node(state: &mut DemoState, index: usize, place: &DemoDirectory) -> Result<()> {
+pub async fn drop_node(
+    state: &mut DemoState,
+    index: usize,
+    directory: &DemoDirectory,
+) -> Result<()> {
     let node = state.nodes.remove(index);
-    stop(state, std::slice::from_ref(&node), place).await?;
-    state.write(place)
+    stop_nodes(state, std::slice::from_ref(&node), directory).await?;
+    state.write(directory)
 }

@@ -4,9 +4,9 @@
 
 use super::interrupt::Interrupt;
 use super::place::DemoDirectory;
-use super::processes::{Mark, find};
+use super::processes::{ProcessIdentity, find_processes};
 use super::state::DemoState;
-use super::teardown::signs;
+use super::teardown::process_signs;
 use crate::control::Act;
 use crate::control::client::{Client, Sockets};
 use anyhow::{Context, Result, bail, ensure};
@@ -24,7 +24,7 @@ use tokio::time::sleep;
 use zeroize::Zeroizing;
 
 /// How often every agent is asked.
-const ASK_EVERY: Duration = Duration::from_millis(50);
+const REQUEST_PERIOD: Duration = Duration::from_millis(50);
 
 /// Something is wrong with one node.
 #[derive(Debug, Error)]
@@ -64,12 +64,12 @@ pub struct DemoGoal {
     /// Is it reached, with this many nodes?
     pub reached: fn(&StatusReport, usize) -> bool,
     /// How long it may take.
-    pub patience: Duration,
+    pub timeout: Duration,
 }
 
 /// Is this node ready, with all others, and do all its edges deliver?
 #[must_use]
-pub fn stands(report: &StatusReport, nodes: usize) -> bool {
+pub fn is_assembled(report: &StatusReport, nodes: usize) -> bool {
     let me = report.answered_by.node;
     let ready = report
         .members
@@ -91,7 +91,7 @@ pub fn stands(report: &StatusReport, nodes: usize) -> bool {
 /// Is the demo's table replicated from here?
 #[must_use]
 pub fn table_is_replicated(report: &StatusReport, nodes: usize) -> bool {
-    stands(report, nodes)
+    is_assembled(report, nodes)
         && report
             .tables
             .replicated
@@ -100,18 +100,18 @@ pub fn table_is_replicated(report: &StatusReport, nodes: usize) -> bool {
 }
 
 /// Waits until every node has reached the goal.
-pub async fn until(
+pub async fn await_goal(
     goal: &DemoGoal,
     state: &DemoState,
-    place: &DemoDirectory,
+    directory: &DemoDirectory,
     seen: &LastReport,
     interrupt: &Interrupt,
 ) -> Result<()> {
     let mut waited = Duration::ZERO;
     loop {
         interrupt.check()?;
-        still_running(state, place)?;
-        let answers = ask(state, place).await;
+        still_running(state, directory)?;
+        let answers = fetch_reports(state, directory).await;
         let reached = |answer: &Result<StatusReport, String>| {
             answer
                 .as_ref()
@@ -120,30 +120,31 @@ pub async fn until(
         if answers.values().all(reached) {
             return Ok(());
         }
-        seen.set(summary(&answers));
-        if waited >= goal.patience {
+        seen.set(progress_summary(&answers));
+        if waited >= goal.timeout {
             let late = answers.into_iter().find(|(_, answer)| !reached(answer));
             let (node, answer) = late.unwrap_or_else(|| (String::new(), Err(String::new())));
             let what = format!(
                 "{} after {} s, while waiting until {}",
-                obstacle(&answer),
+                describe_obstacle(&answer),
                 waited.as_secs(),
                 goal.what
             );
             bail!(NodeFailed { node, what });
         }
-        sleep(ASK_EVERY).await;
-        waited += ASK_EVERY;
+        sleep(REQUEST_PERIOD).await;
+        waited += REQUEST_PERIOD;
     }
 }
 
 /// A process that ended by itself will not get any further.
-fn still_running(state: &DemoState, place: &DemoDirectory) -> Result<()> {
+fn still_running(state: &DemoState, directory: &DemoDirectory) -> Result<()> {
     for node in &state.nodes {
-        let has_ended = |mark: Option<Mark>| mark.is_some_and(|mark| !mark.is_alive());
+        let has_ended = |mark: Option<ProcessIdentity>| mark.is_some_and(|mark| !mark.is_alive());
         // After `node restart` it is another process, and in between only pg_ctl runs.
         let is_restarted = || {
-            let found = find(&signs(state, std::slice::from_ref(node), place));
+            let found =
+                find_processes(&process_signs(state, std::slice::from_ref(node), directory));
             let mut starters = found.starters.into_iter();
             !found.servers.is_empty() || starters.any(|mark| Some(mark) != node.agent)
         };
@@ -165,28 +166,30 @@ fn still_running(state: &DemoState, place: &DemoDirectory) -> Result<()> {
 }
 
 /// Asks every agent, side by side.
-pub async fn ask(state: &DemoState, place: &DemoDirectory) -> AgentReports {
+pub async fn fetch_reports(state: &DemoState, directory: &DemoDirectory) -> AgentReports {
     let mut asked = JoinSet::new();
     for node in &state.nodes {
-        let (name, socket) = (node.name.clone(), place.node(&node.name).agent_socket());
+        let (name, socket) = (node.name.clone(), directory.node(&node.name).agent_socket());
         asked.spawn(async move {
-            let answer = report(&socket).await.map_err(|error| format!("{error:#}"));
+            let answer = fetch_report(&socket)
+                .await
+                .map_err(|error| format!("{error:#}"));
             (name, answer)
         });
     }
     asked.join_all().await.into_iter().collect()
 }
 
-async fn report(socket: &Path) -> Result<StatusReport> {
+async fn fetch_report(socket: &Path) -> Result<StatusReport> {
     let mut client = Client::connect(&Sockets::One(socket.to_owned())).await?;
     serde_json::from_str(&client.status().await?).context("the report can't be read")
 }
 
 /// A new join token, from the first agent that gives one.
-pub async fn new_token(state: &DemoState, place: &DemoDirectory) -> Result<Zeroizing<String>> {
+pub async fn new_token(state: &DemoState, directory: &DemoDirectory) -> Result<Zeroizing<String>> {
     let mut refused = String::new();
     for node in &state.nodes {
-        match token_of(&place.node(&node.name).agent_socket()).await {
+        match token_of(&directory.node(&node.name).agent_socket()).await {
             Ok(token) => return Ok(token),
             Err(error) => refused.push_str(&format!("; {}: {error:#}", node.name)),
         }
@@ -210,13 +213,13 @@ async fn token_of(socket: &Path) -> Result<Zeroizing<String>> {
 
 /// Removes a node that will not come back from the mesh, where it had got that far: the others
 /// would wait for it, and keep what it hasn't received. Tells how that went, as a clause.
-pub async fn forget(state: &DemoState, place: &DemoDirectory, name: &str) -> String {
-    for (teller, answer) in ask(state, place).await {
+pub async fn remove_member(state: &DemoState, directory: &DemoDirectory, name: &str) -> String {
+    for (teller, answer) in fetch_reports(state, directory).await {
         let listed = |report: StatusReport| report.members.iter().any(|row| row.name == name);
         if !answer.is_ok_and(listed) {
             continue;
         }
-        let socket = place.node(&teller).agent_socket();
+        let socket = directory.node(&teller).agent_socket();
         return match forget_through(&socket, name).await {
             Ok(()) => ", it was removed from the mesh".to_owned(),
             Err(error) => format!(
@@ -242,10 +245,10 @@ async fn forget_through(socket: &Path, name: &str) -> Result<()> {
 }
 
 /// "n1 n3 ready, n2 joining (linking)"
-fn summary(answers: &AgentReports) -> String {
+fn progress_summary(answers: &AgentReports) -> String {
     let mut groups: Vec<(String, Vec<&str>)> = Vec::new();
     for (name, answer) in answers {
-        let word = word(answer);
+        let word = state_label(answer);
         match groups.iter_mut().find(|(known, _)| *known == word) {
             Some((_, names)) => names.push(name),
             None => groups.push((word, vec![name])),
@@ -259,7 +262,7 @@ fn summary(answers: &AgentReports) -> String {
     groups.iter().map(group).collect::<Vec<_>>().join(", ")
 }
 
-fn word(answer: &Result<StatusReport, String>) -> String {
+fn state_label(answer: &Result<StatusReport, String>) -> String {
     let Ok(report) = answer else {
         return "starting".to_owned();
     };
@@ -271,7 +274,7 @@ fn word(answer: &Result<StatusReport, String>) -> String {
 }
 
 /// What keeps a node, in words.
-fn obstacle(answer: &Result<StatusReport, String>) -> String {
+fn describe_obstacle(answer: &Result<StatusReport, String>) -> String {
     match answer {
         Err(error) => format!("{error};"),
         Ok(report) => {
@@ -313,8 +316,8 @@ mod tests {
     #[test]
     fn a_mesh_stands_when_nothing_is_missing() {
         let nodes = whole().members.len();
-        assert!(stands(&whole(), nodes) && table_is_replicated(&whole(), nodes));
-        assert!(!stands(&whole(), nodes + 1) && !stands(&whole(), nodes - 1));
+        assert!(is_assembled(&whole(), nodes) && table_is_replicated(&whole(), nodes));
+        assert!(!is_assembled(&whole(), nodes + 1) && !is_assembled(&whole(), nodes - 1));
         let spoilt: [fn(&mut StatusReport); 4] = [
             |report| report.node.state = NodeState::Joining,
             |report| report.node.gate_open = false,
@@ -328,7 +331,7 @@ mod tests {
         for spoil in spoilt {
             let mut report = whole();
             spoil(&mut report);
-            assert!(!stands(&report, nodes), "{report:?}");
+            assert!(!is_assembled(&report, nodes), "{report:?}");
         }
         let mut report = whole();
         report.tables.replicated.clear();
@@ -347,7 +350,7 @@ mod tests {
         let silent = Err("no agent answers".to_owned());
         let told = |answers: Vec<Result<StatusReport, String>>| {
             let names = (1..).map(|number| format!("n{number}"));
-            summary(&names.zip(answers).collect())
+            progress_summary(&names.zip(answers).collect())
         };
         let mixed = vec![ready(), linking, ready(), silent];
         assert_eq!(

@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 
 /// The status report, with its findings under their old codes as well.
 #[must_use]
-pub fn status(text: &str) -> String {
-    extended(text, |report| {
+pub fn extend_status(text: &str) -> String {
+    extend_json(text, |report| {
         let groups =
             Vec::<Unreplicated>::deserialize(&report["tables"]["unreplicated"]).unwrap_or_default();
         if let Some(Value::Array(findings)) = report.get_mut("findings") {
@@ -30,15 +30,15 @@ pub fn status(text: &str) -> String {
 fn add_old_codes(findings: &mut Vec<Value>) {
     let aliases: Vec<Value> = findings
         .iter()
-        .filter_map(|one| alias(one, "code"))
+        .filter_map(|one| alias_entry(one, "code"))
         .collect();
     findings.extend(aliases);
 }
 
 /// The line of an event, and a second line if its kind has two names.
 #[must_use]
-pub fn event(text: &str) -> String {
-    match alias(&serde_json::from_str(text).unwrap_or_default(), "kind") {
+pub fn extend_event(text: &str) -> String {
+    match alias_entry(&serde_json::from_str(text).unwrap_or_default(), "kind") {
         Some(alias) => format!("{text}\n{alias}"),
         None => text.to_owned(),
     }
@@ -46,12 +46,12 @@ pub fn event(text: &str) -> String {
 
 /// The report of `verify`.
 #[must_use]
-pub fn comparison(text: &str) -> String {
-    extended(text, add_old_fields)
+pub fn extend_comparison(text: &str) -> String {
+    extend_json(text, add_old_fields)
 }
 
 /// The rows of `sequences list`.
-pub fn sequences(rows: &mut Value) {
+pub fn extend_sequences(rows: &mut Value) {
     add_old_fields(rows);
     for row in rows.as_array_mut().into_iter().flatten() {
         let Some(name) = row["sequence"].as_str() else {
@@ -71,7 +71,7 @@ pub fn sequences(rows: &mut Value) {
 }
 
 /// Returns `text` itself unless `extend` adds something, so that its fields keep their order.
-fn extended(text: &str, extend: impl FnOnce(&mut Value)) -> String {
+fn extend_json(text: &str, extend: impl FnOnce(&mut Value)) -> String {
     let original: Value = serde_json::from_str(text).unwrap_or_default();
     let mut document = original.clone();
     extend(&mut document);
@@ -96,7 +96,7 @@ fn add_old_fields(value: &mut Value) {
 
 /// A copy of an event or a finding under its other code. One field can't hold both codes, and an alert
 /// that fires twice does less harm than one that never fires.
-fn alias(entry: &Value, field: &str) -> Option<Value> {
+fn alias_entry(entry: &Value, field: &str) -> Option<Value> {
     let code = entry[field].as_str()?;
     // Events that were stored before an upgrade have the old code.
     let other = NameKind::Code
@@ -139,7 +139,7 @@ mod tests {
     fn a_renamed_event_appears_under_both_codes() {
         for (stored, other) in [("buried", "node_removed"), ("node_removed", "buried")] {
             let line = json!({"at": 7, "kind": stored});
-            let lines: Vec<Value> = event(&line.to_string())
+            let lines: Vec<Value> = extend_event(&line.to_string())
                 .lines()
                 .map(|one| one.parse().unwrap())
                 .collect();
@@ -149,8 +149,8 @@ mod tests {
             );
         }
         for unchanged in [r#"{"kind":"ready","at":7}"#, "[]", "nonsense"] {
-            assert_eq!(event(unchanged), unchanged);
-            assert_eq!(status(unchanged), unchanged);
+            assert_eq!(extend_event(unchanged), unchanged);
+            assert_eq!(extend_status(unchanged), unchanged);
         }
     }
 
@@ -165,7 +165,8 @@ mod tests {
             {"kind": "sequence", "count": 1, "names": ["public.c"]},
         ]);
         report.tables.unreplicated = serde_json::from_value(groups).unwrap();
-        let read: StatusReport = serde_json::from_str(&status(&json!(report).to_string())).unwrap();
+        let read: StatusReport =
+            serde_json::from_str(&extend_status(&json!(report).to_string())).unwrap();
         let codes: Vec<&str> = read.findings.iter().map(|one| one.code.as_str()).collect();
         assert_eq!(
             codes,
@@ -183,19 +184,19 @@ mod tests {
         let report = json!({"members": [{}, {"findings": [{"code": "cluster_split"}]}]});
         let both =
             json!([{"code": "cluster_split"}, {"code": "parted", "alias_of": "cluster_split"}]);
-        let read: Value = status(&report.to_string()).parse().unwrap();
+        let read: Value = extend_status(&report.to_string()).parse().unwrap();
         assert_eq!(read, json!({"members": [{}, {"findings": both}]}));
     }
 
     #[test]
     fn renamed_fields_appear_under_both_names() {
-        let report: Value = comparison(r#"{"rows":[{"repaired":true}]}"#)
+        let report: Value = extend_comparison(r#"{"rows":[{"repaired":true}]}"#)
             .parse()
             .unwrap();
         assert_eq!(report["rows"][0], json!({"repaired": true, "mended": true}));
         let mut rows =
             json!([{"sequence": "a'b", "ranged": false}, {"sequence": "c", "ranged": true}]);
-        sequences(&mut rows);
+        extend_sequences(&mut rows);
         assert_eq!(rows[0]["sql"], "SELECT pgaa.spread_sequence('a''b')");
         assert_eq!(
             rows[1],

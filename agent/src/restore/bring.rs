@@ -128,7 +128,9 @@ fn require_same_request(
 pub fn in_words(target: Target) -> String {
     match target {
         Target::Latest => "the end of the archived WAL".to_owned(),
-        Target::Time(us) => words::time(pgaa_core::time::Wall(us / 1_000), &TimeZone::system()),
+        Target::Time(us) => {
+            words::format_time(pgaa_core::time::Wall(us / 1_000), &TimeZone::system())
+        }
         Target::Lsn(lsn) => format!("position {lsn}"),
     }
 }

@@ -130,7 +130,7 @@ fn naming_hint<'a>(meshes: impl Iterator<Item = &'a MeshBackups>) -> String {
 /// A mesh's ID, the times of its backups, and its descent.
 #[must_use]
 pub fn mesh_in_words(mesh: &MeshBackups) -> String {
-    let time = |at: Option<Wall>| words::time(at.unwrap_or_default(), &TimeZone::system());
+    let time = |at: Option<Wall>| words::format_time(at.unwrap_or_default(), &TimeZone::system());
     let parent = mesh
         .label
         .ancestors
@@ -150,7 +150,7 @@ fn explain_error(
     meshes: &Meshes,
     candidates: &[StanzaContents],
 ) -> anyhow::Error {
-    let time = |at| words::time(at, &TimeZone::system());
+    let time = |at| words::format_time(at, &TimeZone::system());
     let is_unused = |mesh: &&MeshBackups| {
         let is_candidate =
             |it: &StanzaContents| candidates.iter().any(|one| one.stanza == it.stanza);

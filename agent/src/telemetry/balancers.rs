@@ -23,32 +23,32 @@ pub enum ProbeAnswer {
 /// Shared between the node and what answers for it.
 #[derive(Debug, Default)]
 pub struct Balancers {
-    asked: AtomicU64,
-    told: Mutex<ProbeAnswer>,
+    probed_at: AtomicU64,
+    answer: Mutex<ProbeAnswer>,
 }
 
 impl Balancers {
     /// One of them asks.
-    pub fn note(&self, now: Mono) {
+    pub fn note_probe(&self, now: Mono) {
         // 0 stands for never.
-        self.asked.store(now.0.max(1), Ordering::Relaxed);
+        self.probed_at.store(now.0.max(1), Ordering::Relaxed);
     }
 
     /// Has one of them asked within this time?
     #[must_use]
-    pub fn asked_within(&self, time: Duration, now: Mono) -> bool {
-        let last = self.asked.load(Ordering::Relaxed);
+    pub fn probed_within(&self, time: Duration, now: Mono) -> bool {
+        let last = self.probed_at.load(Ordering::Relaxed);
         last > 0 && now.since(Mono(last)) <= time
     }
 
     /// What they are told from now on.
-    pub fn tell(&self, told: ProbeAnswer) {
-        *self.told.lock() = told;
+    pub fn set_answer(&self, answer: ProbeAnswer) {
+        *self.answer.lock() = answer;
     }
 
     /// What they are told.
     #[must_use]
-    pub fn told(&self) -> ProbeAnswer {
-        self.told.lock().clone()
+    pub fn answer(&self) -> ProbeAnswer {
+        self.answer.lock().clone()
     }
 }

@@ -5,7 +5,7 @@
 
 use super::balancers::Balancers;
 use super::page::{self, History};
-use super::readiness::{LOOP_AGE_MAX, is_home, lag_max, refusal};
+use super::readiness::{LOOP_AGE_MAX, is_home, lag_max, unready_reason};
 use super::{metrics, origin};
 use crate::clock::Clocks;
 use crate::control::READERS_GROUP;
@@ -90,7 +90,7 @@ pub async fn run(
                     let report = status.borrow().clone();
                     let (site, history) = (Arc::clone(&site), Arc::clone(&history));
                     let view = ServedView { report, turned_at, site, history };
-                    connections.spawn(serve(stream, view));
+                    connections.spawn(serve_connection(stream, view));
                 }
                 Err(error) => {
                     // Out of file descriptors, most likely; a pause lets some be closed.
@@ -111,9 +111,9 @@ struct ServedView {
     history: Arc<Mutex<History>>,
 }
 
-async fn serve(stream: TcpStream, view: ServedView) {
+async fn serve_connection(stream: TcpStream, view: ServedView) {
     let service = service_fn(move |request: Request<Incoming>| {
-        let answer = answer(&request, &view);
+        let answer = route_request(&request, &view);
         async move { Ok::<_, Infallible>(answer) }
     });
     // One request a connection: a kept connection would show an old report again.
@@ -128,10 +128,10 @@ async fn serve(stream: TcpStream, view: ServedView) {
     }
 }
 
-fn answer(request: &Request<Incoming>, view: &ServedView) -> Response<Full<Bytes>> {
+fn route_request(request: &Request<Incoming>, view: &ServedView) -> Response<Full<Bytes>> {
     let (method, uri, headers) = (request.method(), request.uri(), request.headers());
     if method != Method::GET && method != Method::HEAD {
-        return text(
+        return text_response(
             StatusCode::METHOD_NOT_ALLOWED,
             "only GET and HEAD\n".to_owned(),
         );
@@ -139,45 +139,45 @@ fn answer(request: &Request<Incoming>, view: &ServedView) -> Response<Full<Bytes
     if !origin::is_for_us(headers, &view.site.names)
         && (uri.path() == "/" || origin::may_be_page(headers))
     {
-        let said = "use this node's address, or add this name to network.names\n";
-        return text(StatusCode::MISDIRECTED_REQUEST, said.to_owned());
+        let message = "use this node's address, or add this name to network.names\n";
+        return text_response(StatusCode::MISDIRECTED_REQUEST, message.to_owned());
     }
     let now = view.site.clocks.mono();
     let age = now.since(view.turned_at);
     match uri.path() {
         "/" => {
             let events = view.site.host.events().since(Wall(0));
-            let html = page::render(&view.report, &view.history.lock(), &events, age);
-            typed(StatusCode::OK, "text/html; charset=utf-8", html)
+            let html = page::render_page(&view.report, &view.history.lock(), &events, age);
+            typed_response(StatusCode::OK, "text/html; charset=utf-8", html)
         }
-        "/page.css" => typed(
+        "/page.css" => typed_response(
             StatusCode::OK,
             "text/css; charset=utf-8",
             page::STYLE.to_owned(),
         ),
-        "/page.js" => typed(
+        "/page.js" => typed_response(
             StatusCode::OK,
             "text/javascript; charset=utf-8",
             page::SCRIPT.to_owned(),
         ),
-        "/healthz" => health(age),
+        "/healthz" => health_response(age),
         "/readyz" => {
-            view.site.balancers.note(now);
-            readiness(&view.report, age, uri.query())
+            view.site.balancers.note_probe(now);
+            readiness_response(&view.report, age, uri.query())
         }
         path @ ("/home" | "/home/site") => {
-            view.site.balancers.note(now);
-            home(&view.report, age, path == "/home/site")
+            view.site.balancers.note_probe(now);
+            home_response(&view.report, age, path == "/home/site")
         }
         "/status" if view.site.serves_status => match serde_json::to_string(view.report.as_ref()) {
-            Ok(json) => typed(
+            Ok(json) => typed_response(
                 StatusCode::OK,
                 "application/json",
-                renamed::json::status(&json),
+                renamed::json::extend_status(&json),
             ),
-            Err(error) => text(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")),
+            Err(error) => text_response(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")),
         },
-        "/status" => text(
+        "/status" => text_response(
             StatusCode::FORBIDDEN,
             format!(
                 "run `pgaa-agent status -o json` as a member of group {READERS_GROUP}, or set network.http_status\n"
@@ -186,60 +186,68 @@ fn answer(request: &Request<Incoming>, view: &ServedView) -> Response<Full<Bytes
         "/metrics" => {
             view.site.host.note_scrape();
             let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
-            typed(
+            typed_response(
                 StatusCode::OK,
                 metrics::MEDIA_TYPE,
-                metrics::render(&view.report, age_ms),
+                metrics::render_metrics(&view.report, age_ms),
             )
         }
-        _ => text(
+        _ => text_response(
             StatusCode::NOT_FOUND,
             "there are /, /healthz, /readyz, /home, /home/site and /metrics\n".to_owned(),
         ),
     }
 }
 
-fn health(age: Duration) -> Response<Full<Bytes>> {
+fn health_response(age: Duration) -> Response<Full<Bytes>> {
     if age <= LOOP_AGE_MAX {
-        return text(StatusCode::OK, "ok\n".to_owned());
+        return text_response(StatusCode::OK, "ok\n".to_owned());
     }
-    let said = format!("the agent's loop has not turned for {} s\n", age.as_secs());
-    text(StatusCode::SERVICE_UNAVAILABLE, said)
+    let message = format!("the agent's loop has not turned for {} s\n", age.as_secs());
+    text_response(StatusCode::SERVICE_UNAVAILABLE, message)
 }
 
-fn readiness(report: &StatusReport, age: Duration, query: Option<&str>) -> Response<Full<Bytes>> {
+fn readiness_response(
+    report: &StatusReport,
+    age: Duration,
+    query: Option<&str>,
+) -> Response<Full<Bytes>> {
     let Ok(lag_max) = lag_max(query) else {
-        let said = "max_lag has to be like 2s or 500ms\n".to_owned();
-        return text(StatusCode::BAD_REQUEST, said);
+        let message = "max_lag has to be like 2s or 500ms\n".to_owned();
+        return text_response(StatusCode::BAD_REQUEST, message);
     };
-    match refusal(report, age, lag_max) {
-        Some(because) => text(StatusCode::SERVICE_UNAVAILABLE, format!("{because}\n")),
-        None if report.rows.is_clean() => text(StatusCode::OK, "ready\n".to_owned()),
+    match unready_reason(report, age, lag_max) {
+        Some(reason) => text_response(StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")),
+        None if report.rows.is_clean() => text_response(StatusCode::OK, "ready\n".to_owned()),
         None => {
-            let said = "ready; rows are being compared with the other nodes\n";
-            text(StatusCode::OK, said.to_owned())
+            let message = "ready; rows are being compared with the other nodes\n";
+            text_response(StatusCode::OK, message.to_owned())
         }
     }
 }
 
-fn home(report: &StatusReport, age: Duration, of_site: bool) -> Response<Full<Bytes>> {
+fn home_response(report: &StatusReport, age: Duration, of_site: bool) -> Response<Full<Bytes>> {
     if is_home(report, age, of_site) {
-        return text(StatusCode::OK, "this node\n".to_owned());
+        return text_response(StatusCode::OK, "this node\n".to_owned());
     }
     let home = match of_site {
         true => report.home.site,
         false => report.home.mesh,
     };
     let member = report.members.iter().find(|m| Some(m.node) == home);
-    let said = member.map_or("none", |member| &member.name);
-    text(StatusCode::SERVICE_UNAVAILABLE, format!("{said}\n"))
+    let message = member.map_or("none", |member| &member.name);
+    text_response(StatusCode::SERVICE_UNAVAILABLE, format!("{message}\n"))
 }
 
-fn text(status: StatusCode, body: String) -> Response<Full<Bytes>> {
-    typed(status, "text/plain; charset=utf-8", body)
+fn text_response(status: StatusCode, body: String) -> Response<Full<Bytes>> {
+    typed_response(status, "text/plain; charset=utf-8", body)
 }
 
-fn typed(status: StatusCode, media_type: &'static str, body: String) -> Response<Full<Bytes>> {
+fn typed_response(
+    status: StatusCode,
+    media_type: &'static str,
+    body: String,
+) -> Response<Full<Bytes>> {
     let mut response = Response::new(Full::new(Bytes::from(body)));
     *response.status_mut() = status;
     let headers = response.headers_mut();
@@ -368,8 +376,8 @@ mod tests {
 
     #[test]
     fn a_loop_that_hangs_is_unhealthy() {
-        assert_eq!(health(LOOP_AGE_MAX).status(), StatusCode::OK);
-        let hangs = health(LOOP_AGE_MAX + Duration::from_secs(1));
+        assert_eq!(health_response(LOOP_AGE_MAX).status(), StatusCode::OK);
+        let hangs = health_response(LOOP_AGE_MAX + Duration::from_secs(1));
         assert_eq!(hangs.status(), StatusCode::SERVICE_UNAVAILABLE);
     }
 }

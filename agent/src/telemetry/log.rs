@@ -31,7 +31,7 @@ struct Filtered {
 }
 
 /// Libraries log only warnings, unless everything is asked for.
-fn most(level: LevelFilter, is_own: bool) -> LevelFilter {
+fn level_for(level: LevelFilter, is_own: bool) -> LevelFilter {
     match is_own || level == LevelFilter::Trace {
         true => level,
         false => level.min(LevelFilter::Warn),
@@ -43,7 +43,7 @@ impl Log for Filtered {
         let own = OWN_TARGETS
             .iter()
             .any(|own| metadata.target().starts_with(own));
-        metadata.level() <= most(log::max_level(), own)
+        metadata.level() <= level_for(log::max_level(), own)
     }
 
     fn log(&self, record: &Record<'_>) {
@@ -67,7 +67,7 @@ impl Log for StandardError {
     }
 
     fn log(&self, record: &Record<'_>) {
-        let line = line(self.clocks.wall().0, record);
+        let line = format_line(self.clocks.wall().0, record);
         // Nobody is left to be told when standard error is gone.
         let _ = std::io::stderr().lock().write_all(line.as_bytes());
     }
@@ -76,7 +76,7 @@ impl Log for StandardError {
 }
 
 /// "2026-11-21T00:38:09.123Z WARN  pgaa_agent::peer: message key=value".
-fn line(wall_ms: i64, record: &Record<'_>) -> String {
+fn format_line(wall_ms: i64, record: &Record<'_>) -> String {
     let time = Timestamp::from_millisecond(wall_ms).unwrap_or(Timestamp::UNIX_EPOCH);
     let level = match record.level() {
         Level::Error => "ERROR",
@@ -86,7 +86,7 @@ fn line(wall_ms: i64, record: &Record<'_>) -> String {
         Level::Trace => "TRACE",
     };
     // One entry is one line, whatever a peer has put into the message.
-    let message = crate::cli::render::clean(&record.args().to_string());
+    let message = crate::cli::render::sanitize_text(&record.args().to_string());
     let mut line = format!("{time:.3} {level} {}: {message}", record.target());
     let _ = record.key_values().visit(&mut Pairs(&mut line));
     line.push('\n');
@@ -97,7 +97,7 @@ struct Pairs<'a>(&'a mut String);
 
 impl<'kvs> VisitSource<'kvs> for Pairs<'_> {
     fn visit_pair(&mut self, key: Key<'kvs>, value: Value<'kvs>) -> Result<(), kv::Error> {
-        let value = crate::cli::render::clean(&value.to_string());
+        let value = crate::cli::render::sanitize_text(&value.to_string());
         let _ = match value.contains(' ') {
             true => write!(self.0, " {key}={value:?}"),
             false => write!(self.0, " {key}={value}"),
@@ -121,7 +121,7 @@ mod tests {
             .build();
         let expected = "2026-11-21T00:38:09.007Z WARN  pgaa_agent::x: two lines \
                         event=edge_kicked why=\"it was down\"\n";
-        assert_eq!(line(1_795_221_489_007, &record), expected);
+        assert_eq!(format_line(1_795_221_489_007, &record), expected);
     }
 
     #[test]

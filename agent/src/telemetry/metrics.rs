@@ -13,29 +13,29 @@ use pgaa_core::observed::Reach;
 use pgaa_core::record::EdgeState;
 use pgaa_core::state::NodeState;
 use pgaa_core::status::{EdgeRow, FindingCode, Health, StatusReport};
-use registry::{Labels, Scrape, labels};
+use registry::{Labels, Scrape, to_labels};
 use std::collections::BTreeMap;
 
 /// The media type of the text.
 pub const MEDIA_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-fn flag(yes: bool) -> f64 {
+fn flag_value(yes: bool) -> f64 {
     f64::from(u8::from(yes))
 }
 
 /// The metrics. `loop_age_ms` is the time since the agent's loop has turned.
 #[must_use]
-pub fn render(report: &StatusReport, loop_age_ms: u64) -> String {
+pub fn render_metrics(report: &StatusReport, loop_age_ms: u64) -> String {
     let mut text = Scrape::default();
-    node(&mut text, report, loop_age_ms);
-    serving(&mut text, report);
-    clock(&mut text, report);
+    node_metrics(&mut text, report, loop_age_ms);
+    serving_metrics(&mut text, report);
+    clock_metrics(&mut text, report);
     clock_pairs(&mut text, report);
-    members(&mut text, report);
-    edges(&mut text, report);
+    member_metrics(&mut text, report);
+    edge_metrics(&mut text, report);
     tables_and_findings(&mut text, report);
     own_findings(&mut text, report);
-    load(&mut text, report);
+    load_metrics(&mut text, report);
     let waiting = "Rows and tables that are queued for comparison with the other nodes.";
     text.plain("rows_waiting", waiting, report.rows.waiting as f64);
     let repaired = "Rows that were repaired since the agent started.";
@@ -44,26 +44,26 @@ pub fn render(report: &StatusReport, loop_age_ms: u64) -> String {
     text.into_text()
 }
 
-fn node(text: &mut Scrape, report: &StatusReport, loop_age_ms: u64) {
+fn node_metrics(text: &mut Scrape, report: &StatusReport, loop_age_ms: u64) {
     let answered = &report.answered_by;
     let cluster = report
         .cluster
         .as_ref()
         .map_or("", |cluster| cluster.name.as_str());
-    let info = labels(&[
+    let info = to_labels(&[
         ("cluster", cluster),
         ("name", &answered.name),
         ("node", &answered.node.to_string()),
         ("version", &answered.version),
     ]);
     text.metric("node_info", "Who this is; always 1.", &[(info, 1.0)]);
-    let ready = flag(report.node.state == NodeState::Ready);
+    let ready = flag_value(report.node.state == NodeState::Ready);
     text.plain(
         "node_ready",
         "Is this node in the mesh, and takes writes?",
         ready,
     );
-    let state = labels(&[("state", report.node.state.label())]);
+    let state = to_labels(&[("state", report.node.state.label())]);
     text.metric(
         "node_state",
         "The state this node is in; always 1.",
@@ -78,9 +78,9 @@ fn node(text: &mut Scrape, report: &StatusReport, loop_age_ms: u64) {
     text.plain(
         "clients_allowed",
         "Can applications write here?",
-        flag(report.node.gate_open),
+        flag_value(report.node.gate_open),
     );
-    let up = flag(report.node.postgres_error.is_none());
+    let up = flag_value(report.node.postgres_error.is_none());
     text.plain("postgres_up", "Does the local PostgreSQL answer?", up);
     let pending = report.node.restart_pending.len() as f64;
     text.plain(
@@ -110,10 +110,14 @@ fn node(text: &mut Scrape, report: &StatusReport, loop_age_ms: u64) {
 }
 
 /// What matters to applications beside the node's state.
-fn serving(text: &mut Scrape, report: &StatusReport) {
+fn serving_metrics(text: &mut Scrape, report: &StatusReport) {
     let home = report.home.mesh == Some(report.answered_by.node);
-    text.plain("home", "Is this node the home of the mesh?", flag(home));
-    let cause = labels(&[("member", report.flow.cause.as_deref().unwrap_or_default())]);
+    text.plain(
+        "home",
+        "Is this node the home of the mesh?",
+        flag_value(home),
+    );
+    let cause = to_labels(&[("member", report.flow.cause.as_deref().unwrap_or_default())]);
     text.metric(
         "commit_delay_seconds",
         "The mean delay of a writing commit in the last second, and the member that is too slow.",
@@ -139,9 +143,9 @@ fn serving(text: &mut Scrape, report: &StatusReport) {
     );
 }
 
-fn clock(text: &mut Scrape, report: &StatusReport) {
+fn clock_metrics(text: &mut Scrape, report: &StatusReport) {
     let clock = &report.node.clock;
-    let synchronized = flag(clock.verdict == ClockVerdict::Synchronized);
+    let synchronized = flag_value(clock.verdict == ClockVerdict::Synchronized);
     text.plain(
         "clock_synchronized",
         "Is the clock's error bound small enough?",
@@ -172,7 +176,7 @@ fn clock_pairs(text: &mut Scrape, report: &StatusReport) {
     let rows = report.clock.rows.iter().filter(|row| row.from == own);
     let (mut offsets, mut errors) = (Vec::new(), Vec::new());
     for row in rows {
-        let labels = labels(&[("member", &name(row.to))]);
+        let labels = to_labels(&[("member", &name(row.to))]);
         offsets.push((labels.clone(), row.offset_us as f64));
         errors.push((labels, row.error_us as f64));
     }
@@ -190,8 +194,8 @@ fn clock_pairs(text: &mut Scrape, report: &StatusReport) {
         .members
         .iter()
         .map(|member| {
-            let odd = flag(report.clock.odd.contains(&member.node));
-            (labels(&[("member", &member.name)]), odd)
+            let odd = flag_value(report.clock.odd.contains(&member.node));
+            (to_labels(&[("member", &member.name)]), odd)
         })
         .collect();
     text.metric(
@@ -201,7 +205,7 @@ fn clock_pairs(text: &mut Scrape, report: &StatusReport) {
     );
 }
 
-fn members(text: &mut Scrape, report: &StatusReport) {
+fn member_metrics(text: &mut Scrape, report: &StatusReport) {
     let ready = report.cluster.as_ref().map_or(0, |cluster| cluster.ready);
     text.plain(
         "members",
@@ -215,15 +219,15 @@ fn members(text: &mut Scrape, report: &StatusReport) {
         .filter(|member| !member.local)
         .map(|member| {
             (
-                labels(&[("member", &member.name)]),
-                flag(member.reach == Reach::Up),
+                to_labels(&[("member", &member.name)]),
+                flag_value(member.reach == Reach::Up),
             )
         })
         .collect();
     text.metric("member_up", "Does this member answer this node?", &reach);
 }
 
-fn edges(text: &mut Scrape, report: &StatusReport) {
+fn edge_metrics(text: &mut Scrape, report: &StatusReport) {
     let own = report.answered_by.node;
     let name = |edge: &EdgeRow, provider: bool| {
         let node = if provider {
@@ -241,10 +245,10 @@ fn edges(text: &mut Scrape, report: &StatusReport) {
         .collect();
     let samples = |value: &dyn Fn(&EdgeRow) -> Option<f64>| -> Vec<(Labels, f64)> {
         let sample =
-            |edge: &&EdgeRow| Some((labels(&[("provider", &name(edge, true))]), value(edge)?));
+            |edge: &&EdgeRow| Some((to_labels(&[("provider", &name(edge, true))]), value(edge)?));
         inbound.iter().filter_map(sample).collect()
     };
-    let replicating = samples(&|edge| Some(flag(edge.state == EdgeState::Replicating)));
+    let replicating = samples(&|edge| Some(flag_value(edge.state == EdgeState::Replicating)));
     text.metric(
         "edge_replicating",
         "Do changes of this provider arrive here?",
@@ -255,7 +259,7 @@ fn edges(text: &mut Scrape, report: &StatusReport) {
         .map(|edge| {
             let provider = name(edge, true);
             (
-                labels(&[("provider", &provider), ("state", edge.state.label())]),
+                to_labels(&[("provider", &provider), ("state", edge.state.label())]),
                 1.0,
             )
         })
@@ -282,7 +286,7 @@ fn edges(text: &mut Scrape, report: &StatusReport) {
         .filter(|edge| edge.provider == own)
         .filter_map(|edge| {
             let bytes = edge.retained_bytes? as f64;
-            Some((labels(&[("subscriber", &name(edge, false))]), bytes))
+            Some((to_labels(&[("subscriber", &name(edge, false))]), bytes))
         })
         .collect();
     text.metric(
@@ -316,7 +320,7 @@ fn tables_and_findings(text: &mut Scrape, report: &StatusReport) {
             .iter()
             .filter(|f| f.severity == severity)
             .count();
-        (labels(&[("severity", word)]), count as f64)
+        (to_labels(&[("severity", word)]), count as f64)
     })
     .collect();
     text.metric(
@@ -343,7 +347,7 @@ fn own_findings(text: &mut Scrape, report: &StatusReport) {
         };
         let code = stable_code(&finding.code);
         *counts
-            .entry(labels(&[("code", code), ("severity", severity)]))
+            .entry(to_labels(&[("code", code), ("severity", severity)]))
             .or_default() += 1.0;
     }
     text.metric(
@@ -353,7 +357,7 @@ fn own_findings(text: &mut Scrape, report: &StatusReport) {
     );
 }
 
-fn load(text: &mut Scrape, report: &StatusReport) {
+fn load_metrics(text: &mut Scrape, report: &StatusReport) {
     let node = &report.node;
     let help = "Conflicts that this node has met since the agent started, without routine updates.";
     text.counter("conflicts", help, report.conflicts.since_start as f64);
@@ -402,7 +406,7 @@ mod tests {
             (FindingCode::WalDiscarded, "wal_discarded"),
         ] {
             report.findings[0].code = code.into();
-            let text = render(&report, 0);
+            let text = render_metrics(&report, 0);
             let series = text.lines().filter(|it| it.starts_with("pgaa_problems"));
             let expected = format!("pgaa_problems{{code=\"{label}\",severity=\"critical\"}} 1");
             assert_eq!(Vec::from_iter(series), [expected]);
@@ -421,7 +425,7 @@ mod tests {
             free_bytes: 1,
             wal_bytes: 1,
         });
-        let text = render(&report, 0);
+        let text = render_metrics(&report, 0);
         let shipped = concat!(
             include_str!("../../../packaging/usr/share/pgaa/monitoring/alerts.yml"),
             include_str!("../../../packaging/usr/share/pgaa/monitoring/dashboard.json")
@@ -437,7 +441,7 @@ mod tests {
         let mut report = fixture::odd_clock();
         report.members[2].name = "a\"b\\c\nd".to_owned();
         report.rows.repaired = 7;
-        let text = render(&report, 1_500);
+        let text = render_metrics(&report, 1_500);
         for line in [
             "pgaa_node_ready 1",
             "pgaa_clients_allowed 1",

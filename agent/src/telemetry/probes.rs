@@ -5,7 +5,7 @@
 //! client that holds its connections open never keeps a load balancer out.
 
 use super::balancers::{Balancers, ProbeAnswer};
-use super::readiness::{LOOP_AGE_MAX, is_home, is_writable, lag_max, refusal};
+use super::readiness::{LOOP_AGE_MAX, is_home, is_writable, lag_max, unready_reason};
 use crate::clock::Clocks;
 use bytes::Bytes;
 use http::header::{CACHE_CONTROL, CONNECTION, CONTENT_TYPE, HeaderValue};
@@ -64,7 +64,7 @@ pub async fn run(
                 Ok((stream, from)) => {
                     let report = status.borrow().clone();
                     let view = ProbeView { report, turned_at, clocks, balancers: Arc::clone(&balancers) };
-                    open.admit(from.ip(), tokio::spawn(serve(stream, view)).abort_handle());
+                    open.admit(from.ip(), tokio::spawn(serve_connection(stream, view)).abort_handle());
                     sleep(ACCEPT_PAUSE).await;
                 }
                 Err(error) => {
@@ -82,7 +82,7 @@ pub async fn run(
 pub fn answers_alike(one: &StatusReport, other: &StatusReport) -> bool {
     let answers = |it: &StatusReport| {
         (
-            refusal(it, Duration::ZERO, None).is_none(),
+            unready_reason(it, Duration::ZERO, None).is_none(),
             it.home,
             it.node.behind_ms.is_some(),
         )
@@ -118,10 +118,10 @@ struct ProbeView {
     balancers: Arc<Balancers>,
 }
 
-async fn serve(stream: TcpStream, view: ProbeView) {
+async fn serve_connection(stream: TcpStream, view: ProbeView) {
     let service = service_fn(move |request: Request<Incoming>| {
-        let status = answer(request.method(), request.uri(), &view);
-        async move { Ok::<_, Infallible>(response(status)) }
+        let status = probe_status(request.method(), request.uri(), &view);
+        async move { Ok::<_, Infallible>(probe_response(status)) }
     });
     let connection = http1::Builder::new()
         .keep_alive(false)
@@ -134,7 +134,7 @@ async fn serve(stream: TcpStream, view: ProbeView) {
     }
 }
 
-fn answer(method: &Method, uri: &Uri, view: &ProbeView) -> StatusCode {
+fn probe_status(method: &Method, uri: &Uri, view: &ProbeView) -> StatusCode {
     if method != Method::GET && method != Method::HEAD {
         return StatusCode::METHOD_NOT_ALLOWED;
     }
@@ -146,7 +146,7 @@ fn answer(method: &Method, uri: &Uri, view: &ProbeView) -> StatusCode {
             false => StatusCode::SERVICE_UNAVAILABLE,
         };
     }
-    let (report, no) = match view.balancers.told() {
+    let (report, no) = match view.balancers.answer() {
         ProbeAnswer::Now => (Arc::clone(&view.report), StatusCode::SERVICE_UNAVAILABLE),
         ProbeAnswer::Before(report) => (report, StatusCode::SERVICE_UNAVAILABLE),
         // HAProxy leaves the open connections alone then (disable-on-404).
@@ -154,18 +154,18 @@ fn answer(method: &Method, uri: &Uri, view: &ProbeView) -> StatusCode {
     };
     let yes = match uri.path() {
         "/readyz" => {
-            view.balancers.note(now);
+            view.balancers.note_probe(now);
             let Ok(lag_max) = lag_max(uri.query()) else {
                 return StatusCode::BAD_REQUEST;
             };
-            refusal(&report, age, lag_max).is_none()
+            unready_reason(&report, age, lag_max).is_none()
         }
         path @ ("/home" | "/home/site") => {
-            view.balancers.note(now);
+            view.balancers.note_probe(now);
             is_home(&report, age, path == "/home/site")
         }
         "/writable" => {
-            view.balancers.note(now);
+            view.balancers.note_probe(now);
             is_writable(&report, age)
         }
         // Not 404, which means something else here.
@@ -179,7 +179,7 @@ fn answer(method: &Method, uri: &Uri, view: &ProbeView) -> StatusCode {
     }
 }
 
-fn response(status: StatusCode) -> Response<Full<Bytes>> {
+fn probe_response(status: StatusCode) -> Response<Full<Bytes>> {
     let text = match status {
         StatusCode::OK => "yes\n",
         StatusCode::METHOD_NOT_ALLOWED => "only GET and HEAD\n",
@@ -225,23 +225,23 @@ mod tests {
     #[tokio::test]
     async fn nothing_but_yes_and_no_is_said() {
         let (address, reports) = served(fixture::mesh()).await;
-        let ask = async |path: &str| {
+        let call = async |path: &str| {
             // As HAProxy asks.
             let answer = get(address, &format!("GET {path} HTTP/1.0\r\n\r\n")).await;
             let (head, body) = answer.split_once("\r\n\r\n").unwrap();
             let status = head.split(' ').nth(1).unwrap().to_owned();
             format!("{status} {}", body.trim_end())
         };
-        assert_eq!(ask("/readyz").await, "200 yes");
-        assert_eq!(ask("/readyz?max_lag=2s").await, "503 no");
-        assert!(ask("/readyz?max_lag=soon").await.starts_with("400 "));
-        assert_eq!(ask("/livez").await, "200 yes");
-        assert_eq!(ask("/home").await, "503 no");
-        assert!(ask("/status").await.starts_with("400 "));
-        assert!(ask("/metrics").await.starts_with("400 "));
+        assert_eq!(call("/readyz").await, "200 yes");
+        assert_eq!(call("/readyz?max_lag=2s").await, "503 no");
+        assert!(call("/readyz?max_lag=soon").await.starts_with("400 "));
+        assert_eq!(call("/livez").await, "200 yes");
+        assert_eq!(call("/home").await, "503 no");
+        assert!(call("/status").await.starts_with("400 "));
+        assert!(call("/metrics").await.starts_with("400 "));
         reports.send_replace(Arc::new(fixture::forming()));
-        assert_eq!(ask("/readyz").await, "503 no");
-        assert_eq!(ask("/livez").await, "200 yes");
+        assert_eq!(call("/readyz").await, "503 no");
+        assert_eq!(call("/livez").await, "200 yes");
     }
 
     #[tokio::test]

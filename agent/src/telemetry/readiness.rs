@@ -11,7 +11,11 @@ pub const LOOP_AGE_MAX: Duration = Duration::from_secs(10);
 
 /// Why applications should not write here; nothing where they can.
 #[must_use]
-pub fn refusal(report: &StatusReport, age: Duration, lag_max: Option<Duration>) -> Option<String> {
+pub fn unready_reason(
+    report: &StatusReport,
+    age: Duration,
+    lag_max: Option<Duration>,
+) -> Option<String> {
     if age > LOOP_AGE_MAX {
         return Some(format!(
             "the agent's loop has not turned for {} s",
@@ -22,8 +26,8 @@ pub fn refusal(report: &StatusReport, age: Duration, lag_max: Option<Duration>) 
     let serves = node.state == NodeState::Ready && node.gate_open && node.postgres_error.is_none();
     let state = node.state.label();
     if !serves {
-        let because = node.postgres_error.as_ref().unwrap_or(&node.reason);
-        return Some(format!("{state}: {because}"));
+        let reason = node.postgres_error.as_ref().unwrap_or(&node.reason);
+        return Some(format!("{state}: {reason}"));
     }
     if let Some(withheld) = &node.withheld {
         return Some(format!("{state}: {withheld}"));
@@ -57,7 +61,7 @@ pub fn lag_max(query: Option<&str>) -> Result<Option<Duration>, ()> {
 /// Can all roles write here?
 #[must_use]
 pub fn is_writable(report: &StatusReport, age: Duration) -> bool {
-    report.home.enforced_for == EnforcedFor::Nobody && refusal(report, age, None).is_none()
+    report.home.enforced_for == EnforcedFor::Nobody && unready_reason(report, age, None).is_none()
         || is_home(report, age, false)
 }
 
@@ -68,7 +72,7 @@ pub fn is_home(report: &StatusReport, age: Duration, of_site: bool) -> bool {
         true => report.home.site,
         false => report.home.mesh,
     };
-    home == Some(report.answered_by.node) && refusal(report, age, None).is_none()
+    home == Some(report.answered_by.node) && unready_reason(report, age, None).is_none()
 }
 
 #[cfg(test)]
@@ -103,23 +107,26 @@ mod tests {
     fn a_node_that_lags_is_refused_only_to_those_who_mind() {
         let mut report = fixture::mesh();
         let two = Some(Duration::from_secs(2));
-        assert_eq!(refusal(&report, NOW, None), None);
-        assert!(refusal(&report, NOW, two).is_some(), "nothing is known yet");
+        assert_eq!(unready_reason(&report, NOW, None), None);
+        assert!(
+            unready_reason(&report, NOW, two).is_some(),
+            "nothing is known yet"
+        );
         report.node.behind_ms = Some(2_000);
-        assert_eq!(refusal(&report, NOW, two), None);
+        assert_eq!(unready_reason(&report, NOW, two), None);
         report.node.behind_ms = Some(2_001);
         assert_eq!(
-            refusal(&report, NOW, two).unwrap(),
+            unready_reason(&report, NOW, two).unwrap(),
             "ready: 2001 ms behind another node"
         );
-        assert_eq!(refusal(&report, NOW, None), None);
+        assert_eq!(unready_reason(&report, NOW, None), None);
     }
 
     #[test]
     fn an_old_report_is_no_yes() {
         let report = fixture::mesh();
-        assert_eq!(refusal(&report, LOOP_AGE_MAX, None), None);
-        assert!(refusal(&report, LOOP_AGE_MAX + Duration::from_secs(1), None).is_some());
+        assert_eq!(unready_reason(&report, LOOP_AGE_MAX, None), None);
+        assert!(unready_reason(&report, LOOP_AGE_MAX + Duration::from_secs(1), None).is_some());
     }
 
     #[test]

@@ -9,16 +9,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 /// The line to systemd; every copy is the same line.
 #[derive(Debug, Clone, Default)]
 pub struct Systemd {
-    told: Arc<Told>,
+    notified: Arc<NotifiedState>,
 }
 
 #[derive(Debug, Default)]
-struct Told {
+struct NotifiedState {
     ready: AtomicBool,
     status: Mutex<String>,
 }
 
-fn notify(states: &[NotifyState<'_>]) {
+fn notify_systemd(states: &[NotifyState<'_>]) {
     if let Err(error) = sd_notify::notify(states) {
         debug!("systemd can't be notified: {error}");
     }
@@ -33,27 +33,29 @@ impl Systemd {
 
     /// READY=1, the first time it is called.
     pub fn ready(&self) {
-        if !self.told.ready.swap(true, Ordering::Relaxed) {
-            notify(&[NotifyState::Ready]);
+        if !self.notified.ready.swap(true, Ordering::Relaxed) {
+            notify_systemd(&[NotifyState::Ready]);
         }
     }
 
     /// WATCHDOG=1. To be called by the main loop alone, so that a loop that hangs is noticed.
     pub fn watchdog(&self) {
-        notify(&[NotifyState::Watchdog]);
+        notify_systemd(&[NotifyState::Watchdog]);
     }
 
     /// STATUS=, when it differs from the last.
     pub fn status(&self, text: &str) {
-        let mut last = self.told.status.lock();
+        let mut last = self.notified.status.lock();
         if *last != text {
             text.clone_into(&mut last);
-            notify(&[NotifyState::Status(&crate::cli::render::clean(text))]);
+            notify_systemd(&[NotifyState::Status(&crate::cli::render::sanitize_text(
+                text,
+            ))]);
         }
     }
 
     /// STOPPING=1.
     pub fn stopping(&self) {
-        notify(&[NotifyState::Stopping]);
+        notify_systemd(&[NotifyState::Stopping]);
     }
 }

@@ -8,7 +8,7 @@ mod backups;
 pub use args::RenderArgs;
 
 use super::exit::{CommandFailure, Exit};
-use super::terminal::print;
+use super::terminal::print_text;
 use crate::config;
 use crate::control::READERS_GROUP;
 use crate::durable;
@@ -38,7 +38,7 @@ const NO_TOKEN: &str = "pgaa1.REPLACE-ID.REPLACE-SECRET";
 const INDENT: &str = "      ";
 
 /// `cloud-init render`: the user-data on standard output, what is secret in it on standard error.
-pub fn render(arguments: &RenderArgs) -> Result<Exit, CommandFailure> {
+pub fn render_user_data(arguments: &RenderArgs) -> Result<Exit, CommandFailure> {
     let token = JoinToken::mint().context("a join token can't be generated")?;
     let text = user_data(arguments, &token.reveal())?;
     if let Some(file) = &arguments.witness_file {
@@ -58,8 +58,8 @@ pub fn render(arguments: &RenderArgs) -> Result<Exit, CommandFailure> {
             )
         }
     };
-    print(&text)?;
-    let (_, configuration, _) = parts(&text).context("the template is damaged")?;
+    print_text(&text)?;
+    let (_, configuration, _) = split_template(&text).context("the template is damaged")?;
     let validity = match config::check_text(&configuration)?.late_joins.as_secs() / 3600 {
         0 => "until all expected machines have".to_owned(),
         hours => format!("for {hours} hours (cluster.late_joins_h)"),
@@ -114,7 +114,7 @@ fn user_data(arguments: &RenderArgs, token: &str) -> Result<String, CommandFailu
         (None, Some(_)) => CREDENTIAL,
         (None, None) => BAKED,
     };
-    let (before, sample, after) = parts(template).context("the template is damaged")?;
+    let (before, sample, after) = split_template(template).context("the template is damaged")?;
     let mut document: DocumentMut = sample.parse().context("the template is damaged")?;
     document["cluster"]["name"] = toml_edit::value(&arguments.name);
     document["cluster"]["bootstrap_expect"] =
@@ -132,7 +132,7 @@ fn user_data(arguments: &RenderArgs, token: &str) -> Result<String, CommandFailu
     }
     backups::configure_backups(&mut document, arguments)?;
     for assignment in &arguments.set {
-        config::mesh::assign(&mut document, assignment)
+        config::mesh::assign_in_file(&mut document, assignment)
             .map_err(|why| CommandFailure::new(Exit::Configuration, why))?;
     }
     let configuration = format!("{}\n\n", document.to_string().trim_end());
@@ -147,7 +147,7 @@ fn user_data(arguments: &RenderArgs, token: &str) -> Result<String, CommandFailu
         (Some(_) | None, Some(_) | None) => after.to_owned(),
     };
     let install = settings.backup.repository.map_or("", |_| backups::INSTALL);
-    let (configuration, after) = (indented(&configuration), after.replace(NO_TOKEN, token));
+    let (configuration, after) = (indent_lines(&configuration), after.replace(NO_TOKEN, token));
     let users = status_users(&arguments.status_users)?;
     Ok(format!(
         "{before}{configuration}{entries}{after}{install}{users}"
@@ -172,7 +172,7 @@ fn status_users(users: &[String]) -> Result<String, CommandFailure> {
     users.iter().map(item).collect()
 }
 
-fn indented(text: &str) -> String {
+fn indent_lines(text: &str) -> String {
     let lines = text.lines().map(|line| match line {
         "" => "\n".to_owned(),
         line => format!("{INDENT}{line}\n"),
@@ -205,7 +205,7 @@ fn secret_entry(arguments: &RenderArgs, name: &str, secret: &str) -> String {
 }
 
 fn text_entry(path: &str, owner: &str, mode: &str, text: &str) -> String {
-    let content = indented(text);
+    let content = indent_lines(text);
     format!(
         "  - path: {path}\n    owner: {owner}\n    permissions: \"{mode}\"\n    content: |\n{content}\n"
     )
@@ -229,7 +229,7 @@ fn with_package(text: &str, url: &str, sha256: &str) -> Result<String, CommandFa
 }
 
 /// The template around its configuration, and the configuration without its indentation.
-fn parts(template: &str) -> Option<(&str, String, &str)> {
+fn split_template(template: &str) -> Option<(&str, String, &str)> {
     let start = template.find("content: |\n")? + "content: |\n".len();
     let (before, rest) = template.split_at(start);
     let belongs = |line: &&str| line.starts_with(INDENT) || line.trim().is_empty();
@@ -348,7 +348,7 @@ mod tests {
             ..arguments()
         };
         let text = user_data(&arguments, "pgaa1.1.2").unwrap();
-        let settings = config::check_text(&parts(&text).unwrap().1).unwrap();
+        let settings = config::check_text(&split_template(&text).unwrap().1).unwrap();
         let at = pgaa_core::restore::Target::Time(1_767_323_106_000_000);
         assert_eq!(
             (settings.restore.target, settings.restore.is_drill),

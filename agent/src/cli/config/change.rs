@@ -1,11 +1,11 @@
 //! `config set`, `unset`, `edit` and `reload`. Each returns when the nodes have applied the change.
 
-use super::{ask, say, states};
+use super::{call_agent, fetch_states, print_sanitized};
 use crate::cli::args::Global;
 use crate::cli::exit::{CommandFailure, Exit};
-use crate::cli::reading::read;
-use crate::cli::session::connect;
-use crate::cli::terminal::print;
+use crate::cli::reading::parse_report;
+use crate::cli::session::connect_to_agent;
+use crate::cli::terminal::print_text;
 use crate::config::mesh::{self, Edit};
 use crate::control::{ConfigAct, MemberConfig};
 use anyhow::Context;
@@ -21,11 +21,11 @@ use tokio::time::{sleep, timeout};
 const APPLIED_MAX: Duration = Duration::from_secs(90);
 const POLL: Duration = Duration::from_millis(300);
 
-fn wrong(text: String) -> CommandFailure {
+fn configuration_error(text: String) -> CommandFailure {
     CommandFailure::new(Exit::Configuration, text)
 }
 
-pub(super) async fn set(
+pub(super) async fn run_set(
     global: &Global,
     mut assignments: Vec<String>,
     dry_run: bool,
@@ -39,10 +39,10 @@ pub(super) async fn set(
         .iter()
         .map(|it| mesh::parse_assignment(it))
         .collect();
-    change(global, edits.map_err(wrong)?, dry_run).await
+    submit_change(global, edits.map_err(configuration_error)?, dry_run).await
 }
 
-pub(super) async fn unset(
+pub(super) async fn run_unset(
     global: &Global,
     names: &[String],
     dry_run: bool,
@@ -51,11 +51,11 @@ pub(super) async fn unset(
         .iter()
         .map(|it| mesh::parse_name(it).map(Edit::Unset))
         .collect();
-    change(global, edits.map_err(wrong)?, dry_run).await
+    submit_change(global, edits.map_err(configuration_error)?, dry_run).await
 }
 
-pub(super) async fn edit(global: &Global, yes: bool) -> Result<Exit, CommandFailure> {
-    let original = ask(global, ConfigAct::Document).await?.text;
+pub(super) async fn run_edit(global: &Global, yes: bool) -> Result<Exit, CommandFailure> {
+    let original = call_agent(global, ConfigAct::Document).await?.text;
     let file = tempfile::Builder::new()
         .prefix("pgaa-config-")
         .suffix(".toml")
@@ -68,10 +68,10 @@ pub(super) async fn edit(global: &Global, yes: bool) -> Result<Exit, CommandFail
     let changed = async {
         let edits = mesh::edits_of_document(&path, &original, &fs::read_to_string(&path)?)?;
         if !yes && !edits.is_empty() && io::stdin().is_terminal() {
-            change(global, edits.clone(), true).await?;
-            confirm()?;
+            submit_change(global, edits.clone(), true).await?;
+            confirm_apply()?;
         }
-        change(global, edits, false).await
+        submit_change(global, edits, false).await
     };
     changed
         .await
@@ -101,8 +101,8 @@ fn run_editor(path: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn confirm() -> Result<(), CommandFailure> {
-    print("Apply this on all nodes? [y/N] ")?;
+fn confirm_apply() -> Result<(), CommandFailure> {
+    print_text("Apply this on all nodes? [y/N] ")?;
     io::Write::flush(&mut io::stdout())?;
     let mut line = String::new();
     io::stdin().read_line(&mut line)?;
@@ -112,9 +112,13 @@ fn confirm() -> Result<(), CommandFailure> {
     }
 }
 
-async fn change(global: &Global, edits: Vec<Edit>, dry_run: bool) -> Result<Exit, CommandFailure> {
-    let outcome = ask(global, ConfigAct::Change { edits, dry_run }).await?;
-    say(&outcome.text)?;
+async fn submit_change(
+    global: &Global,
+    edits: Vec<Edit>,
+    dry_run: bool,
+) -> Result<Exit, CommandFailure> {
+    let outcome = call_agent(global, ConfigAct::Change { edits, dry_run }).await?;
+    print_sanitized(&outcome.text)?;
     let Some(version) = outcome.json.as_u64() else {
         return Ok(Exit::Ok);
     };
@@ -128,7 +132,7 @@ async fn change(global: &Global, edits: Vec<Edit>, dry_run: bool) -> Result<Exit
         while members.is_empty() || members.iter().any(|it: &MemberConfig| it.is_up && !has(it)) {
             sleep(POLL).await;
             // This node's agent may be restarting.
-            members = states(global).await.unwrap_or_default();
+            members = fetch_states(global).await.unwrap_or_default();
         }
     };
     let _ = timeout(APPLIED_MAX, applied).await;
@@ -139,18 +143,18 @@ async fn change(global: &Global, edits: Vec<Edit>, dry_run: bool) -> Result<Exit
             .collect::<Vec<_>>()
             .join(", ")
     };
-    say(&format!(
+    print_sanitized(&format!(
         "version {version} of the mesh's settings has reached {}",
         names(&done)
     ))?;
     if !absent.is_empty() {
-        say(&format!("{} will get it later", names(&absent)))?;
+        print_sanitized(&format!("{} will get it later", names(&absent)))?;
     }
-    conclude(&done, "cluster")
+    report_effects(&done, "cluster")
 }
 
 /// Names the restart that is due, and fails if a setting has no effect somewhere.
-fn conclude(members: &[MemberConfig], scope: &str) -> Result<Exit, CommandFailure> {
+fn report_effects(members: &[MemberConfig], scope: &str) -> Result<Exit, CommandFailure> {
     let applied = || {
         members
             .iter()
@@ -162,12 +166,12 @@ fn conclude(members: &[MemberConfig], scope: &str) -> Result<Exit, CommandFailur
         .collect();
     if !pending.is_empty() {
         let names = Vec::from_iter(pending).join(", ");
-        say(&format!(
+        print_sanitized(&format!(
             "PostgreSQL must be restarted for {names}: pgaa-agent {scope} restart"
         ))?;
     }
     for (name, why) in applied().filter_map(|(name, it)| Some((name, it.audit_error.as_ref()?))) {
-        say(&format!(
+        print_sanitized(&format!(
             "{name} may need a restart, but can't be checked: {why}"
         ))?;
     }
@@ -181,15 +185,15 @@ fn conclude(members: &[MemberConfig], scope: &str) -> Result<Exit, CommandFailur
         true => Ok(Exit::Ok),
         false => Err(CommandFailure::new(
             Exit::Degraded,
-            crate::cli::acting::lines(&problems.join("\n")),
+            crate::cli::acting::sanitize_lines(&problems.join("\n")),
         )),
     }
 }
 
-pub(super) async fn reload(global: &Global) -> Result<Exit, CommandFailure> {
-    let report = async || read(&connect(global).await?.status().await?);
+pub(super) async fn run_reload(global: &Global) -> Result<Exit, CommandFailure> {
+    let report = async || parse_report(&connect_to_agent(global).await?.status().await?);
     let before = report().await?;
-    let outcome = ask(global, ConfigAct::Reload).await?;
+    let outcome = call_agent(global, ConfigAct::Reload).await?;
     let is_new = |generation: u64| outcome.json != true || generation > before.node.generation;
     let restarted = async {
         while !report().await.is_ok_and(|it| is_new(it.node.generation)) {
@@ -199,9 +203,9 @@ pub(super) async fn reload(global: &Global) -> Result<Exit, CommandFailure> {
     timeout(APPLIED_MAX, restarted)
         .await
         .context("the agent has not come back: journalctl -u pgaa-agent")?;
-    let mut own = states(global).await?;
+    let mut own = fetch_states(global).await?;
     own.retain(|it| it.node == before.answered_by.node);
-    conclude(&own, "node")?;
-    say(&outcome.text)?;
+    report_effects(&own, "node")?;
+    print_sanitized(&outcome.text)?;
     Ok(Exit::Ok)
 }

@@ -3,18 +3,18 @@
 use crate::cli::args::Global;
 use crate::cli::exit::{CommandFailure, Exit};
 use crate::cli::session;
-use crate::cli::terminal::print;
+use crate::cli::terminal::print_text;
 use crate::config::{self, Loaded, Merged};
 use crate::postgres::instance::next_start::parameter_objection;
 use crate::postgres::instance::owner_password::Verifier;
 use std::io::Write;
 
-pub(super) fn check(global: &Global) -> Result<Exit, CommandFailure> {
+pub(super) fn run_check(global: &Global) -> Result<Exit, CommandFailure> {
     let Loaded {
         settings,
         mut warnings,
         ..
-    } = session::load(global)?;
+    } = session::load_config(global)?;
     // Without a data directory, or without the right to read it, PostgreSQL can't be asked.
     if let Ok(Some(why)) = parameter_objection(&settings, &settings.postgres.parameters) {
         return Err(CommandFailure::new(
@@ -25,13 +25,13 @@ pub(super) fn check(global: &Global) -> Result<Exit, CommandFailure> {
     let is_member = settings.paths.state_dir.join("roster.json").exists();
     warnings.extend(config::token_warning(&settings).filter(|_| !is_member));
     for warning in &warnings {
-        print(&format!("warning: {warning}\n"))?;
+        print_text(&format!("warning: {warning}\n"))?;
     }
     if let Err(error) = Verifier::configured(&settings.postgres) {
-        print(&format!("warning: postgres.owner_password_file: {error}\n"))?;
+        print_text(&format!("warning: postgres.owner_password_file: {error}\n"))?;
     }
     let cluster = &settings.policy.cluster_name;
-    print(&format!(
+    print_text(&format!(
         "the configuration is right: node {} of cluster {cluster}, database {}\n",
         settings.node.name, settings.policy.database
     ))?;
@@ -39,16 +39,16 @@ pub(super) fn check(global: &Global) -> Result<Exit, CommandFailure> {
 }
 
 /// Shows what counts even where it is wrong, and says on standard error what is wrong.
-pub(super) fn show(global: &Global, origin: bool) -> Result<Exit, CommandFailure> {
-    let (files, mut problems) = Merged::read_all(&session::sources(global));
+pub(super) fn run_show(global: &Global, origin: bool) -> Result<Exit, CommandFailure> {
+    let (files, mut problems) = Merged::read_all(&session::config_sources(global));
     let mut warnings = Vec::new();
     let mesh = config::applied_mesh(&files, &mut problems, &mut warnings);
-    print(&config::show(
+    print_text(&config::show_effective(
         &files.with_mesh(&mesh, &mut problems),
         origin,
     ))?;
     for warning in warnings {
         let _ = writeln!(std::io::stderr(), "pgaa-agent: {warning}");
     }
-    session::load(global).map(|_| Exit::Ok)
+    session::load_config(global).map(|_| Exit::Ok)
 }

@@ -6,9 +6,9 @@ pub mod restart;
 
 use super::args::Global;
 use super::exit::{CommandFailure, Exit};
-use super::session::connect;
-use super::terminal::print;
-use super::{acting, drive};
+use super::session::connect_to_agent;
+use super::terminal::print_text;
+use super::{acting, run_blocking};
 use crate::config;
 use crate::control::{Act, ActOutcome, ConfigAct, MemberConfig};
 use anyhow::Context;
@@ -59,43 +59,48 @@ pub enum ConfigCommand {
 }
 
 /// `config`
-pub fn config(global: &Global, command: ConfigCommand) -> Result<Exit, CommandFailure> {
+pub fn run_config(global: &Global, command: ConfigCommand) -> Result<Exit, CommandFailure> {
     match command {
         ConfigCommand::Set {
             assignments,
             dry_run,
-        } => drive(change::set(global, assignments, dry_run)),
-        ConfigCommand::Unset { names, dry_run } => drive(change::unset(global, &names, dry_run)),
-        ConfigCommand::Edit { yes } => drive(change::edit(global, yes)),
-        ConfigCommand::Reload => drive(change::reload(global)),
-        ConfigCommand::Check => local::check(global),
-        ConfigCommand::Show { origin } => local::show(global, origin),
+        } => run_blocking(change::run_set(global, assignments, dry_run)),
+        ConfigCommand::Unset { names, dry_run } => {
+            run_blocking(change::run_unset(global, &names, dry_run))
+        }
+        ConfigCommand::Edit { yes } => run_blocking(change::run_edit(global, yes)),
+        ConfigCommand::Reload => run_blocking(change::run_reload(global)),
+        ConfigCommand::Check => local::run_check(global),
+        ConfigCommand::Show { origin } => local::run_show(global, origin),
         ConfigCommand::Sample => {
-            print(&config::sample())?;
+            print_text(&config::sample_file())?;
             Ok(Exit::Ok)
         }
     }
 }
 
 /// Asks the agent; its refusal is a failure.
-async fn ask(global: &Global, act: ConfigAct) -> Result<ActOutcome, CommandFailure> {
-    let outcome = connect(global).await?.act(Act::Config(act)).await?;
+async fn call_agent(global: &Global, act: ConfigAct) -> Result<ActOutcome, CommandFailure> {
+    let outcome = connect_to_agent(global)
+        .await?
+        .act(Act::Config(act))
+        .await?;
     match outcome.done {
         true => Ok(outcome),
         false => Err(CommandFailure::new(
             Exit::Degraded,
-            acting::lines(&outcome.text),
+            acting::sanitize_lines(&outcome.text),
         )),
     }
 }
 
-async fn states(global: &Global) -> Result<Vec<MemberConfig>, CommandFailure> {
-    let json = ask(global, ConfigAct::States).await?.json;
+async fn fetch_states(global: &Global) -> Result<Vec<MemberConfig>, CommandFailure> {
+    let json = call_agent(global, ConfigAct::States).await?.json;
     Ok(serde_json::from_value(json)
         .context("the agent's answer can't be read; restart the agent")?)
 }
 
 /// Prints text that may come from other nodes, at once.
-fn say(text: &str) -> Result<(), CommandFailure> {
-    Ok(print(&format!("{}\n", acting::lines(text)))?)
+fn print_sanitized(text: &str) -> Result<(), CommandFailure> {
+    Ok(print_text(&format!("{}\n", acting::sanitize_lines(text)))?)
 }

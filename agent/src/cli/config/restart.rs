@@ -1,10 +1,10 @@
 //! `cluster restart`: one server at a time, and the next only when the last replicates again.
 
-use super::{ask, say, states};
+use super::{call_agent, fetch_states, print_sanitized};
 use crate::cli::args::{Global, Output};
 use crate::cli::exit::{CommandFailure, Exit};
-use crate::cli::reading::read;
-use crate::cli::session::connect;
+use crate::cli::reading::parse_report;
+use crate::cli::session::connect_to_agent;
 use crate::clock::Clocks;
 use crate::control::{Act, ConfigAct, MemberConfig};
 use pgaa_core::ids::NodeId;
@@ -24,25 +24,31 @@ const POLL: Duration = Duration::from_millis(250);
 /// An edge has caught up when its lag exceeds that before the restart by no more.
 const LAG_SLACK_MS: i64 = 2_000;
 
-async fn report(global: &Global) -> Result<StatusReport, CommandFailure> {
-    read(&connect(global).await?.status().await?)
+async fn fetch_report(global: &Global) -> Result<StatusReport, CommandFailure> {
+    parse_report(&connect_to_agent(global).await?.status().await?)
 }
 
 /// `node restart`
 pub async fn restart_this_node(global: &Global, force: bool) -> Result<Exit, CommandFailure> {
-    let report = report(global).await?;
+    let report = fetch_report(global).await?;
     warn_of_risks(&report, report.answered_by.node)?;
     let act = if force {
         Act::Config(ConfigAct::ForceRestart)
     } else {
         Act::RestartPostgres
     };
-    crate::cli::acting::act(global, act, Output::Text).await
+    crate::cli::acting::run_act(global, act, Output::Text).await
 }
 
 /// Says why applications may not be able to continue on other nodes.
 fn warn_of_risks(report: &StatusReport, node: NodeId) -> Result<(), CommandFailure> {
-    let warn = |text: String| writeln!(stderr(), "warning: {}", crate::cli::acting::lines(&text));
+    let warn = |text: String| {
+        writeln!(
+            stderr(),
+            "warning: {}",
+            crate::cli::acting::sanitize_lines(&text)
+        )
+    };
     let others = report.members.iter().filter(|it| it.node != node);
     for other in others.filter(|it| it.reach == Reach::Down || it.state != Some(NodeState::Ready)) {
         warn(format!(
@@ -65,8 +71,8 @@ fn warn_of_risks(report: &StatusReport, node: NodeId) -> Result<(), CommandFailu
 }
 
 /// With `all`, also the servers that need no restart.
-pub async fn restart(global: &Global, all: bool) -> Result<Exit, CommandFailure> {
-    let (first, members) = (report(global).await?, states(global).await?);
+pub async fn restart_cluster(global: &Global, all: bool) -> Result<Exit, CommandFailure> {
+    let (first, members) = (fetch_report(global).await?, fetch_states(global).await?);
     let is_server = |it: &&MemberConfig| {
         !first
             .witnesses
@@ -126,10 +132,10 @@ pub async fn restart(global: &Global, all: bool) -> Result<Exit, CommandFailure>
         );
         return Err(CommandFailure::new(
             Exit::Degraded,
-            crate::cli::acting::lines(&text),
+            crate::cli::acting::sanitize_lines(&text),
         ));
     }
-    say(if due.is_empty() {
+    print_sanitized(if due.is_empty() {
         "no server needs a restart"
     } else {
         "all servers run with their current settings"
@@ -143,21 +149,21 @@ async fn restart_one(
     node: NodeId,
     applied: &AppliedConfig,
 ) -> Result<(), CommandFailure> {
-    let (clocks, before) = (Clocks::start(), report(global).await?);
+    let (clocks, before) = (Clocks::start(), fetch_report(global).await?);
     let reason = match applied.restart_pending.is_empty() {
         true => String::new(),
         false => format!(" for {}", applied.restart_pending.join(", ")),
     };
     warn_of_risks(&before, node)?;
-    say(&format!("{label}: draining and restarting{reason}"))?;
+    print_sanitized(&format!("{label}: draining and restarting{reason}"))?;
     let began = clocks.mono();
-    ask(global, ConfigAct::Restart(node)).await?;
+    call_agent(global, ConfigAct::Restart(node)).await?;
     let restarted = clocks.mono();
     loop {
         let waited = clocks.mono().since(restarted);
-        match is_back(node, &before, &report(global).await?, waited) {
+        match is_back(node, &before, &fetch_report(global).await?, waited) {
             Ok(()) => {
-                return say(&format!(
+                return print_sanitized(&format!(
                     "{label}: back after {} s",
                     clocks.mono().since(began).as_secs()
                 ));

@@ -38,9 +38,9 @@ pub fn write_status(page: &mut Page, backup: &BackupReport, report: &StatusRepor
                 "{} of {}, {} ({} ago), {}",
                 last.kind.label(),
                 node_label(&last.node_name, None),
-                words::time(last.stopped_at, &page.zone),
+                words::format_time(last.stopped_at, &page.zone),
                 words::age_of(last.stopped_at, now),
-                words::bytes(last.stored_bytes)
+                words::format_bytes(last.stored_bytes)
             );
             page.paragraph("  last      ", Tint::Plain, &text);
         }
@@ -48,7 +48,7 @@ pub fn write_status(page: &mut Page, backup: &BackupReport, report: &StatusRepor
         None => page.paragraph("  last      ", Tint::Odd, "none yet"),
     }
     if let Some((kind, at)) = &backup.next {
-        let text = format!("{}, {}", kind.label(), words::time(*at, &page.zone));
+        let text = format!("{}, {}", kind.label(), words::format_time(*at, &page.zone));
         page.paragraph("  next      ", Tint::Plain, &text);
     }
     // What isn't read is not known: that says "unread".
@@ -74,7 +74,7 @@ pub fn write_status(page: &mut Page, backup: &BackupReport, report: &StatusRepor
 }
 
 fn owner_text(page: &Page, number: usize, owner: &BackupOwner) -> String {
-    let since = words::time(owner.since, &page.zone);
+    let since = words::format_time(owner.since, &page.zone);
     let mut text = format!("{} since {since} (epoch {})", owner.name, owner.epoch);
     if number > 0 {
         text.push_str(", until it learns of the other owner");
@@ -96,11 +96,11 @@ fn write_waiting_wal(page: &mut Page, backup: &BackupReport, report: &StatusRepo
         .waiting_since
         .map(|since| words::age_of(since, report.answered_by.at));
     let since = since.map_or_else(String::new, |since| format!(", the oldest for {since}"));
-    let most = backup.waiting_bytes_max.map(words::bytes);
+    let most = backup.waiting_bytes_max.map(words::format_bytes);
     let most = most.map_or_else(String::new, |most| format!(" of at most {most}"));
     let text = format!(
         "{}{most} wait to be archived{since}",
-        words::bytes(backup.waiting_bytes)
+        words::format_bytes(backup.waiting_bytes)
     );
     page.paragraph("  WAL       ", Tint::Plain, &text);
 }
@@ -125,8 +125,8 @@ fn write_spans(page: &mut Page, restorable: &Restorable, has_backup: bool, shown
     let span = |page: &Page, window: &RestoreWindow| {
         format!(
             "{} to {}, from {}",
-            words::time(window.from, &page.zone),
-            words::time(window.until, &page.zone),
+            words::format_time(window.from, &page.zone),
+            words::format_time(window.until, &page.zone),
             node_label(
                 &window.node_name,
                 window.stanza.parts().map(|(node, _)| node)
@@ -146,8 +146,8 @@ fn write_spans(page: &mut Page, restorable: &Restorable, has_backup: bool, shown
     for gap in gaps {
         let text = format!(
             "{} to {}: nothing can be restored",
-            words::time(gap.from, &page.zone),
-            words::time(gap.until, &page.zone)
+            words::format_time(gap.from, &page.zone),
+            words::format_time(gap.until, &page.zone)
         );
         lines.push((gap.from, "  gap       ", Tint::Odd, text));
     }
@@ -156,7 +156,7 @@ fn write_spans(page: &mut Page, restorable: &Restorable, has_backup: bool, shown
     if let Some((from, ..)) = lines.first().filter(|_| omitted > 0) {
         let text = format!(
             "{omitted} more since {}: pgaa-agent backup list",
-            words::time(*from, &page.zone)
+            words::format_time(*from, &page.zone)
         );
         page.paragraph("  earlier   ", Tint::Faint, &text);
     }
@@ -239,13 +239,16 @@ fn write_backups(page: &mut Page, stanzas: &[&StanzaContents], restorable: &Rest
             Tint::Plain
         };
         let node = contents.stanza.parts().map(|(node, _)| node);
-        table.row(vec![
+        table.add_row(vec![
             (node_label(&backup.node_name, node), Tint::Plain),
             (backup.label.clone(), Tint::Plain),
             (backup.kind.label().to_owned(), Tint::Plain),
-            (words::time(backup.stopped_at, &page.zone), Tint::Plain),
-            (words::bytes(backup.size_bytes), Tint::Plain),
-            (words::bytes(backup.stored_bytes), tint),
+            (
+                words::format_time(backup.stopped_at, &page.zone),
+                Tint::Plain,
+            ),
+            (words::format_bytes(backup.size_bytes), Tint::Plain),
+            (words::format_bytes(backup.stored_bytes), tint),
         ]);
     }
     table.write(page);
@@ -254,7 +257,7 @@ fn write_backups(page: &mut Page, stanzas: &[&StanzaContents], restorable: &Rest
     for contents in stanzas {
         let wal = contents
             .archived_at
-            .map(|at| format!(", WAL until {}", words::time(at, &page.zone)));
+            .map(|at| format!(", WAL until {}", words::format_time(at, &page.zone)));
         let text = format!("{}{}", contents.stanza, wal.unwrap_or_default());
         page.paragraph("  stanza    ", Tint::Plain, &text);
     }

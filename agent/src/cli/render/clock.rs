@@ -11,38 +11,38 @@ use std::collections::BTreeMap;
 const COLUMN_MIN: usize = 18;
 
 /// Writes all that is known of the clocks.
-pub fn write(page: &mut Page, report: &StatusReport) {
-    page.heading("CLOCKS", &summary(report));
+pub fn write_report(page: &mut Page, report: &StatusReport) {
+    page.heading("CLOCKS", &agreement_summary(report));
     if report.members.len() > 1 {
         let text = "how far each column's clock is ahead of the row's, as the row's node measured";
         let text = page.tinted(Tint::Faint, text);
         page.line(&text);
-        matrix(page, report);
+        write_matrix(page, report);
     }
     page.heading("SOURCES", "each node's clock, by its own time source");
-    sources(page, report);
-    let findings: Vec<&Finding> = findings(report).collect();
+    write_sources(page, report);
+    let findings: Vec<&Finding> = clock_findings(report).collect();
     status::write_findings(page, &findings);
 }
 
 /// The findings that concern clocks.
-pub fn findings(report: &StatusReport) -> impl Iterator<Item = &Finding> {
+pub fn clock_findings(report: &StatusReport) -> impl Iterator<Item = &Finding> {
     let findings = report.findings.iter();
     findings.filter(|finding| finding.code == "clock" || finding.code.starts_with("clock_"))
 }
 
-fn name(report: &StatusReport, node: NodeId) -> String {
+fn member_name(report: &StatusReport, node: NodeId) -> String {
     let member = report.members.iter().find(|member| member.node == node);
     member.map_or_else(|| node.short(), |member| member.name.clone())
 }
 
 /// "all agree", "node-3 is the odd one out", "some differ".
-fn summary(report: &StatusReport) -> String {
+fn agreement_summary(report: &StatusReport) -> String {
     let odd = &report.clock.odd;
-    let names: Vec<String> = odd.iter().map(|node| name(report, *node)).collect();
+    let names: Vec<String> = odd.iter().map(|node| member_name(report, *node)).collect();
     let expected = report.members.len() * report.members.len().saturating_sub(1);
     match names.as_slice() {
-        [] if report.clock.rows.iter().any(differs) => {
+        [] if report.clock.rows.iter().any(exceeds_tolerance) => {
             "some differ, and no majority shows which is wrong".to_owned()
         }
         [] if report.clock.rows.len() < expected => "not all are compared yet".to_owned(),
@@ -53,11 +53,11 @@ fn summary(report: &StatusReport) -> String {
 }
 
 /// Is the pair too far apart for certain?
-fn differs(row: &ClockRow) -> bool {
+fn exceeds_tolerance(row: &ClockRow) -> bool {
     row.offset_us.unsigned_abs() > row.tolerance_us.saturating_add(row.error_us)
 }
 
-fn matrix(page: &mut Page, report: &StatusReport) {
+fn write_matrix(page: &mut Page, report: &StatusReport) {
     let rows: BTreeMap<(NodeId, NodeId), &ClockRow> = report
         .clock
         .rows
@@ -78,28 +78,28 @@ fn matrix(page: &mut Page, report: &StatusReport) {
             let mut cells = vec![(from.name.clone(), Tint::Plain)];
             cells.extend(measured.iter().map(|to| match from.node == to.node {
                 true => ("-".to_owned(), Tint::Faint),
-                false => cell(rows.get(&(from.node, to.node))),
+                false => offset_cell(rows.get(&(from.node, to.node))),
             }));
-            cells.push((age(&rows, from, measured), Tint::Faint));
-            table.row(cells);
+            cells.push((measurement_age(&rows, from, measured), Tint::Faint));
+            table.add_row(cells);
         }
         table.write(page);
     }
 }
 
-fn cell(row: Option<&&ClockRow>) -> (String, Tint) {
+fn offset_cell(row: Option<&&ClockRow>) -> (String, Tint) {
     let Some(row) = row else {
         return ("?".to_owned(), Tint::Odd);
     };
-    let tint = match (differs(row), row.error_us > row.tolerance_us) {
+    let tint = match (exceeds_tolerance(row), row.error_us > row.tolerance_us) {
         (true, _) => Tint::Bad,
         (false, true) => Tint::Odd,
         (false, false) => Tint::Plain,
     };
-    (words::offset(row.offset_us, row.error_us), tint)
+    (words::format_offset(row.offset_us, row.error_us), tint)
 }
 
-fn age(
+fn measurement_age(
     rows: &BTreeMap<(NodeId, NodeId), &ClockRow>,
     from: &MemberReport,
     measured: &[MemberReport],
@@ -109,10 +109,10 @@ fn age(
         .filter_map(|to| rows.get(&(from.node, to.node)));
     own.map(|row| row.age_ms)
         .max()
-        .map_or_else(|| "-".to_owned(), words::age)
+        .map_or_else(|| "-".to_owned(), words::format_age)
 }
 
-fn sources(page: &mut Page, report: &StatusReport) {
+fn write_sources(page: &mut Page, report: &StatusReport) {
     use Align::Left;
     let headings = [
         ("NODE", Left),
@@ -134,11 +134,11 @@ fn sources(page: &mut Page, report: &StatusReport) {
         let offset = clock
             .error_us
             .filter(|_| follows)
-            .map(|error| words::offset(clock.offset_us, error));
-        table.row(vec![
+            .map(|error| words::format_offset(clock.offset_us, error));
+        table.add_row(vec![
             (member.name.clone(), Tint::Plain),
             (source.to_owned(), Tint::Plain),
-            (words::verdict(clock.verdict).to_owned(), tint),
+            (words::verdict_label(clock.verdict).to_owned(), tint),
             (offset.unwrap_or_else(|| "-".to_owned()), Tint::Plain),
         ]);
     }

@@ -9,28 +9,28 @@ use pgaa_core::conflicts::report::{
 const HOT_SHOWN: usize = 5;
 
 /// Writes the answer.
-pub fn write(page: &mut Page, report: &ConflictReport) {
+pub fn write_report(page: &mut Page, report: &ConflictReport) {
     let since = words::age_of(report.since, report.at);
     let remark = format!(
         "on {} in the last {since}; each node records conflicts in the changes it receives",
         report.node
     );
     page.heading("CONFLICTS", &remark);
-    page.paragraph("  ", Tint::Plain, &sum(&report.counts));
+    page.paragraph("  ", Tint::Plain, &describe_counts(&report.counts));
     if let Some(off) = &report.off {
         page.paragraph("  not read: ", Tint::Bad, off);
     }
-    hot(page, "TABLES", &report.tables);
-    hot(page, "KEYS", &report.keys);
-    hot(page, "PAIRS", &report.pairs);
-    single(page, &report.conflicts);
+    write_hot_spots(page, "TABLES", &report.tables);
+    write_hot_spots(page, "KEYS", &report.keys);
+    write_hot_spots(page, "PAIRS", &report.pairs);
+    write_newest(page, &report.conflicts);
     for advice in &report.advice {
         page.gap();
         page.paragraph("  -> ", Tint::Plain, advice);
     }
 }
 
-fn sum(counts: &ConflictCounts) -> String {
+fn describe_counts(counts: &ConflictCounts) -> String {
     let mut text = format!(
         "conflicts: {}; routine updates of other nodes' rows: {}",
         counts.conflicts, counts.ordinary
@@ -47,14 +47,14 @@ fn sum(counts: &ConflictCounts) -> String {
     text
 }
 
-fn hot(page: &mut Page, what: &str, list: &[HotSpot]) {
+fn write_hot_spots(page: &mut Page, what: &str, list: &[HotSpot]) {
     if list.is_empty() {
         return;
     }
     page.heading(what, "with the most conflicts");
     let mut table = Table::new(&[("CONFLICTS", Align::Right), ("", Align::Left)]);
     for hot in list.iter().take(HOT_SHOWN) {
-        table.row(vec![
+        table.add_row(vec![
             (hot.conflicts.to_string(), Tint::Plain),
             (hot.name.clone(), Tint::Plain),
         ]);
@@ -62,7 +62,7 @@ fn hot(page: &mut Page, what: &str, list: &[HotSpot]) {
     table.write(page);
 }
 
-fn single(page: &mut Page, conflicts: &[ShownConflict]) {
+fn write_newest(page: &mut Page, conflicts: &[ShownConflict]) {
     if conflicts.is_empty() {
         return;
     }
@@ -92,7 +92,7 @@ fn single(page: &mut Page, conflicts: &[ShownConflict]) {
         };
         let table_name = format!("{}.{}", shown.object_schema, shown.object_name);
         let cells = [
-            words::time(shown.local_conflict_time, &page.zone),
+            words::format_time(shown.local_conflict_time, &page.zone),
             table_name,
             shown.object_key.clone().unwrap_or_else(|| "?".to_owned()),
             shown.conflict_type.clone(),
@@ -104,13 +104,13 @@ fn single(page: &mut Page, conflicts: &[ShownConflict]) {
         ];
         let mut row: Vec<_> = cells.into_iter().map(|cell| (cell, Tint::Plain)).collect();
         row.push((outcome, tint));
-        table.row(row);
+        table.add_row(row);
     }
     table.write(page);
 }
 
 /// Writes what the status says of them: nothing where there was nothing.
-pub fn brief(page: &mut Page, report: &ConflictsReport) {
+pub fn write_brief(page: &mut Page, report: &ConflictsReport) {
     if report.day.lines == 0 {
         return;
     }
@@ -119,7 +119,11 @@ pub fn brief(page: &mut Page, report: &ConflictsReport) {
         report.hour.conflicts, report.day.conflicts
     );
     page.heading("CONFLICTS", &remark);
-    page.paragraph("  in the last day, ", Tint::Plain, &sum(&report.day));
+    page.paragraph(
+        "  in the last day, ",
+        Tint::Plain,
+        &describe_counts(&report.day),
+    );
     if report.day.conflicts > 0 {
         page.paragraph("  -> ", Tint::Plain, "pgaa-agent conflict list");
     }

@@ -7,7 +7,7 @@ use pgaa_core::restore::lost::{LostReport, LostRow, LostTable};
 const ROWS_SHOWN: usize = 20;
 
 /// Writes the outcome.
-pub fn write(page: &mut Page, report: &LostReport) {
+pub fn write_report(page: &mut Page, report: &LostReport) {
     let last = report
         .recovered_to
         .as_deref()
@@ -23,7 +23,7 @@ pub fn write(page: &mut Page, report: &LostReport) {
         ("WRITTEN BACK", Align::Left),
     ]);
     for table in &report.tables {
-        tables.row(line(table));
+        tables.add_row(table_cells(table));
     }
     match tables.is_empty() {
         true => page.line("no table is replicated"),
@@ -34,11 +34,11 @@ pub fn write(page: &mut Page, report: &LostReport) {
             page.gap();
             page.paragraph(&format!("{}  ", table.table), Tint::Bad, problem);
         }
-        rows(page, table);
+        write_rows(page, table);
     }
 }
 
-fn line(table: &LostTable) -> Vec<(String, Tint)> {
+fn table_cells(table: &LostTable) -> Vec<(String, Tint)> {
     let count = |count: u64, tint| match count {
         0 => ("0".to_owned(), Tint::Plain),
         count => (count.to_string(), tint),
@@ -63,7 +63,7 @@ fn line(table: &LostTable) -> Vec<(String, Tint)> {
     ]
 }
 
-fn rows(page: &mut Page, table: &LostTable) {
+fn write_rows(page: &mut Page, table: &LostTable) {
     if table.rows.is_empty() {
         return;
     }
@@ -80,7 +80,7 @@ fn rows(page: &mut Page, table: &LostTable) {
     }
 }
 
-fn value(text: Option<&str>) -> &str {
+fn value_or_null(text: Option<&str>) -> &str {
     text.unwrap_or("NULL")
 }
 
@@ -88,14 +88,20 @@ fn in_words(row: &LostRow) -> (&'static str, Tint, String) {
     if row.now.is_none() {
         let columns = row.then.iter();
         let columns: Vec<String> = columns
-            .map(|(column, text)| format!("{column}={}", value(text.as_deref())))
+            .map(|(column, text)| format!("{column}={}", value_or_null(text.as_deref())))
             .collect();
         return ("gone", Tint::Bad, columns.join(" "));
     }
     let changes: Vec<String> = row
         .differing_columns()
         .iter()
-        .map(|(column, then, now)| format!("{column}: {} -> {}", value(*then), value(*now)))
+        .map(|(column, then, now)| {
+            format!(
+                "{column}: {} -> {}",
+                value_or_null(*then),
+                value_or_null(*now)
+            )
+        })
         .collect();
     let when = row.changed_at.as_deref();
     let when = when.map_or(String::new(), |at| format!(" at {at}"));
@@ -103,7 +109,7 @@ fn in_words(row: &LostRow) -> (&'static str, Tint, String) {
 }
 
 /// What can be done about it.
-pub fn advise(page: &mut Page) {
+pub fn write_advice(page: &mut Page) {
     page.gap();
     page.paragraph(
         "",
@@ -155,7 +161,7 @@ mod tests {
             }],
         };
         let mut page = Page::new(100, false, TimeZone::UTC);
-        write(&mut page, &report);
+        write_report(&mut page, &report);
         let text = page.into_text();
         for expected in [
             "last commit 2026-11-21 20:10:24+00",

@@ -59,7 +59,7 @@ fn clock_of(member: &MemberReport) -> (String, Tint) {
         ClockVerdict::Synchronized => Tint::Plain,
         ClockVerdict::Unknown | ClockVerdict::Drifting | ClockVerdict::Unsynchronized => Tint::Odd,
     };
-    (words::clock(&member.clock), tint)
+    (words::format_clock(&member.clock), tint)
 }
 
 fn age_of(member: &MemberReport) -> (String, Tint) {
@@ -68,11 +68,11 @@ fn age_of(member: &MemberReport) -> (String, Tint) {
     } else {
         Tint::Faint
     };
-    (words::age(member.age_ms), tint)
+    (words::format_age(member.age_ms), tint)
 }
 
 /// Writes the members for the status: who, where they stand, how old that is.
-pub fn write(page: &mut Page, report: &StatusReport) {
+pub fn write_summary(page: &mut Page, report: &StatusReport) {
     use Align::{Left, Right};
     let headings = [
         ("NODE", Left),
@@ -94,7 +94,7 @@ pub fn write(page: &mut Page, report: &StatusReport) {
             (Reach::Up | Reach::Unknown, true) => ("open", Tint::Plain),
             (Reach::Up | Reach::Unknown, false) => ("shut", Tint::Odd),
         };
-        table.row(vec![
+        table.add_row(vec![
             (member.name.clone(), Tint::Plain),
             (
                 member
@@ -114,7 +114,7 @@ pub fn write(page: &mut Page, report: &StatusReport) {
 
 /// Writes the members with all that identifies them, for `nodes`.
 pub fn write_long(page: &mut Page, report: &StatusReport) {
-    write(page, report);
+    write_summary(page, report);
     page.gap();
     use Align::Left;
     let headings = [
@@ -136,7 +136,7 @@ pub fn write_long(page: &mut Page, report: &StatusReport) {
                 format!("{}.{} at {address}", version / 10_000, version % 10_000)
             }
         };
-        table.row(vec![
+        table.add_row(vec![
             (member.name.clone(), Tint::Plain),
             (member.node.to_string(), Tint::Plain),
             (server, Tint::Plain),

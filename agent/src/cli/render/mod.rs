@@ -1,7 +1,7 @@
 //! Reports as text for people: tables that fit the terminal, colour only where it is wanted.
 //!
 //! Renders what it is handed and decides nothing. Text from other machines passes
-//! [`Page::clean`], so that no peer can send escape sequences to an operator's terminal.
+//! [`Page::sanitize`], so that no peer can send escape sequences to an operator's terminal.
 
 pub mod backup;
 pub mod clock;
@@ -20,7 +20,7 @@ mod unreplicated;
 pub mod verify;
 
 pub use crate::words;
-pub use page::{Page, Tint, clean};
+pub use page::{Page, Tint, sanitize_text};
 pub use table::{Align, Table};
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use pgaa_core::verify::{OrphanRows, OrphansReport};
 const KEYS_SHOWN: usize = 5;
 
 /// Writes what was found, if anything was; `nodes` are those that were looked through.
-pub fn write(page: &mut Page, report: &OrphansReport, nodes: &[String]) {
+pub fn write_report(page: &mut Page, report: &OrphansReport, nodes: &[String]) {
     if !report.found.is_empty() {
         page.heading(
             "ORPHANS",
@@ -25,7 +25,7 @@ pub fn write(page: &mut Page, report: &OrphansReport, nodes: &[String]) {
         .collect();
         let mut table = Table::new(&headings);
         for one in &report.found {
-            table.row(row(one));
+            table.add_row(row_cells(one));
         }
         table.write(page);
     }
@@ -35,7 +35,7 @@ pub fn write(page: &mut Page, report: &OrphansReport, nodes: &[String]) {
     }
 }
 
-fn row(one: &OrphanRows) -> Vec<(String, Tint)> {
+fn row_cells(one: &OrphanRows) -> Vec<(String, Tint)> {
     let names = [&one.table, &one.constraint, &one.parent];
     let names = names.into_iter().map(|name| (name.clone(), Tint::Plain));
     let most = one.rows.iter().max().filter(|_| one.more);
@@ -56,7 +56,7 @@ fn row(one: &OrphanRows) -> Vec<(String, Tint)> {
 }
 
 /// What helps.
-pub fn advise(page: &mut Page, report: &OrphansReport) {
+pub fn write_advice(page: &mut Page, report: &OrphansReport) {
     if report.found.is_empty() {
         return;
     }

@@ -95,7 +95,7 @@ impl Page {
     pub fn heading(&mut self, heading: &str, remark: &str) {
         self.gap();
         let heading = self.tinted(Tint::Strong, heading);
-        let remark = self.tinted(Tint::Faint, &self.clean(remark));
+        let remark = self.tinted(Tint::Faint, &self.sanitize(remark));
         self.line(&format!("{heading}  {remark}"));
     }
 
@@ -104,7 +104,7 @@ impl Page {
     pub fn paragraph(&mut self, label: &str, tint: Tint, text: &str) {
         let indent = label.chars().count();
         let room = self.columns.saturating_sub(indent).max(20);
-        for (index, line) in wrap(&self.clean(text), room).iter().enumerate() {
+        for (index, line) in wrap_text(&self.sanitize(text), room).iter().enumerate() {
             let lead = if index == 0 {
                 self.tinted(tint, label)
             } else {
@@ -116,14 +116,14 @@ impl Page {
 
     /// Text without control characters: what other machines say must not steer a terminal.
     #[must_use]
-    pub fn clean(&self, text: &str) -> String {
-        clean(text)
+    pub fn sanitize(&self, text: &str) -> String {
+        sanitize_text(text)
     }
 }
 
 /// Text without control characters; ends of lines become blanks.
 #[must_use]
-pub fn clean(text: &str) -> String {
+pub fn sanitize_text(text: &str) -> String {
     let shown = |c: char| match c {
         '\n' | '\t' => ' ',
         // Overrides of the writing direction can make a command read as another one.
@@ -136,7 +136,7 @@ pub fn clean(text: &str) -> String {
 
 /// Breaks text at blanks into lines of at most `room` characters; a longer word is broken too.
 #[must_use]
-pub fn wrap(text: &str, room: usize) -> Vec<String> {
+pub fn wrap_text(text: &str, room: usize) -> Vec<String> {
     let mut lines = vec![String::new()];
     let mut used = 0;
     for word in text.split_whitespace() {

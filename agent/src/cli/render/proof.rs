@@ -4,8 +4,8 @@ use super::{Align, Page, Table, Tint, words};
 use pgaa_core::restore::proof::{Proof, Proofs};
 
 /// Writes the outcome of one attempt.
-pub fn write(page: &mut Page, proof: &Proof) {
-    let moment = words::time(proof.moment, &page.zone);
+pub fn write_report(page: &mut Page, proof: &Proof) {
+    let moment = words::format_time(proof.moment, &page.zone);
     page.heading(
         "PROOF",
         &format!("backup {}, restored to {moment}", proof.backup),
@@ -20,7 +20,7 @@ pub fn write(page: &mut Page, proof: &Proof) {
             None => ("equal".to_owned(), Tint::Good),
             Some(problem) => (problem.clone(), Tint::Bad),
         };
-        tables.row(vec![
+        tables.add_row(vec![
             (table.table.clone(), Tint::Plain),
             (table.rows.to_string(), Tint::Plain),
             (outcome, tint),
@@ -33,8 +33,8 @@ pub fn write(page: &mut Page, proof: &Proof) {
     page.gap();
     page.line(&format!(
         "copied in {}, WAL replayed in {}",
-        words::lag(signed(proof.copy_ms)),
-        words::lag(signed(proof.replay_ms))
+        words::format_lag(signed_ms(proof.copy_ms)),
+        words::format_lag(signed_ms(proof.replay_ms))
     ));
     match &proof.damage {
         None => page.line("pages and indexes are sound (pg_amcheck)"),
@@ -50,24 +50,24 @@ pub fn write(page: &mut Page, proof: &Proof) {
     }
 }
 
-fn signed(ms: u64) -> i64 {
+fn signed_ms(ms: u64) -> i64 {
     i64::try_from(ms).unwrap_or(i64::MAX)
 }
 
 /// What is remembered, in a line or two.
-pub fn remembered(page: &mut Page, proofs: &Proofs) {
+pub fn write_history(page: &mut Page, proofs: &Proofs) {
     if let Some(proof) = &proofs.held {
         let text = format!(
             "as of {}: {} rows in {} tables equal, restored in {}",
-            words::time(proof.moment, &page.zone),
+            words::format_time(proof.moment, &page.zone),
             proof.rows(),
             proof.tables.len(),
-            words::lag(signed(proof.recovery_ms()))
+            words::format_lag(signed_ms(proof.recovery_ms()))
         );
         page.paragraph("verified  ", Tint::Good, &text);
     }
     if let Some((at, why)) = &proofs.failed {
-        let at = words::time(*at, &page.zone);
+        let at = words::format_time(*at, &page.zone);
         page.paragraph("unproven  ", Tint::Bad, &format!("at {at}: {why}"));
     }
 }

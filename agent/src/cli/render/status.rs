@@ -13,32 +13,32 @@ const MATRIX_NODES_MAX: usize = 7;
 const TABLES_SHOWN_MAX: usize = 10;
 
 /// Writes the report.
-pub fn write(page: &mut Page, report: &StatusReport) {
-    head(page, report);
-    local(page, report);
+pub fn write_report(page: &mut Page, report: &StatusReport) {
+    write_header(page, report);
+    write_local_node(page, report);
     write_causes(page, &causes::of_report(report));
-    founding(page, report);
-    waiting(page, report);
+    write_founding(page, report);
+    write_waiting(page, report);
     if !report.members.is_empty() {
         let own = "each row as its node last reported it; AGE is how old the report is";
         page.heading("NODES", own);
-        members::write(page, report);
+        members::write_summary(page, report);
     }
-    edges(page, report);
+    write_edges(page, report);
     if let Some(backups) = &report.backup {
         backup::write_status(page, backups, report);
     }
     if let Some(proofs) = &report.proofs {
         page.heading("PROOF", "of this node's backups");
-        proof::remembered(page, proofs);
+        proof::write_history(page, proofs);
     }
-    tables(page, report);
-    unreplicated::write(page, &report.tables.unreplicated);
-    conflicts::brief(page, &report.conflicts);
-    differences(page, report);
+    write_tables(page, report);
+    unreplicated::write_local(page, &report.tables.unreplicated);
+    conflicts::write_brief(page, &report.conflicts);
+    write_differences(page, report);
 }
 
-fn health(health: Health) -> (&'static str, Tint) {
+fn health_label(health: Health) -> (&'static str, Tint) {
     match health {
         Health::Ok => ("ok", Tint::Good),
         Health::Degraded => ("degraded", Tint::Odd),
@@ -46,17 +46,17 @@ fn health(health: Health) -> (&'static str, Tint) {
     }
 }
 
-fn head(page: &mut Page, report: &StatusReport) {
-    let (word, tint) = health(report.health);
+fn write_header(page: &mut Page, report: &StatusReport) {
+    let (word, tint) = health_label(report.health);
     let health = page.tinted(tint, word);
     let line = match &report.cluster {
         Some(cluster) => format!(
             "{}: {health}, {} of {} nodes ready{}, database {}",
-            page.tinted(Tint::Strong, &page.clean(&cluster.name)),
+            page.tinted(Tint::Strong, &page.sanitize(&cluster.name)),
             cluster.ready,
             cluster.members,
-            page.clean(&unreachable(report)),
-            page.clean(&cluster.database),
+            page.sanitize(&unreachable_note(report)),
+            page.sanitize(&cluster.database),
         ),
         None => format!("{}: {health}", page.tinted(Tint::Strong, "no cluster yet")),
     };
@@ -65,16 +65,16 @@ fn head(page: &mut Page, report: &StatusReport) {
     let text = format!(
         "answered by {}, {} (pgaa-agent {}, pid {})",
         answered.name,
-        words::time(answered.at, &page.zone),
+        words::format_time(answered.at, &page.zone),
         answered.version,
         answered.pid
     );
-    let text = page.tinted(Tint::Faint, &page.clean(&text));
+    let text = page.tinted(Tint::Faint, &page.sanitize(&text));
     page.line(&text);
 }
 
 /// " (no answer from node-3)"; the table of nodes names them all.
-fn unreachable(report: &StatusReport) -> String {
+fn unreachable_note(report: &StatusReport) -> String {
     const NAMED_MAX: usize = 3;
     let names: Vec<&str> = report.unreachable().collect();
     match names.len() {
@@ -84,14 +84,14 @@ fn unreachable(report: &StatusReport) -> String {
     }
 }
 
-fn local(page: &mut Page, report: &StatusReport) {
+fn write_local_node(page: &mut Page, report: &StatusReport) {
     page.gap();
     let node = &report.node;
     let phase = node
         .phase
         .map(|phase| format!(" ({})", phase.label()))
         .unwrap_or_default();
-    let because = if node.reason.is_empty() { "" } else { ": " };
+    let reason = if node.reason.is_empty() { "" } else { ": " };
     let state = format!("{}{phase}", node.state.label());
     let since = words::age_of(node.since, report.answered_by.at);
     let since = if since == "now" {
@@ -100,12 +100,12 @@ fn local(page: &mut Page, report: &StatusReport) {
         format!("for {since}")
     };
     let text = format!(
-        "is {} {since}{because}{}",
+        "is {} {since}{reason}{}",
         page.tinted(members::tint_of(node.state), &state),
-        page.clean(&node.reason)
+        page.sanitize(&node.reason)
     );
     // The label is bold; what follows holds colour already, so it isn't cleaned once more.
-    let name = page.clean(&report.answered_by.name);
+    let name = page.sanitize(&report.answered_by.name);
     let name = page.tinted(Tint::Strong, &name);
     page.line(&format!("{name} {text}"));
     if let Some(progress) = &node.progress {
@@ -114,8 +114,8 @@ fn local(page: &mut Page, report: &StatusReport) {
             page.paragraph("    ", Tint::Faint, &part);
         }
     }
-    page.paragraph("  ", Tint::Plain, &standing(report, node));
-    if let Some(text) = serving(report) {
+    page.paragraph("  ", Tint::Plain, &describe_availability(report, node));
+    if let Some(text) = describe_home_and_copies(report) {
         page.paragraph("  ", Tint::Plain, &text);
     }
     if let Some(withheld) = &node.withheld {
@@ -139,20 +139,25 @@ fn local(page: &mut Page, report: &StatusReport) {
 
 fn progress_text(progress: &Progress) -> String {
     let left = progress.seconds_left();
-    let left = left.map(|s| format!(", {} left", words::age(s.saturating_mul(1000).max(1000))));
+    let left = left.map(|s| {
+        format!(
+            ", {} left",
+            words::format_age(s.saturating_mul(1000).max(1000))
+        )
+    });
     format!(
         "{} {}: {} of {}, {}/s{}",
-        bar(progress.percent()),
+        progress_bar(progress.percent()),
         progress.what,
-        words::bytes(progress.bytes_done),
-        words::bytes(progress.bytes_total),
-        words::bytes(progress.bytes_per_s),
+        words::format_bytes(progress.bytes_done),
+        words::format_bytes(progress.bytes_total),
+        words::format_bytes(progress.bytes_per_s),
         left.unwrap_or_default()
     )
 }
 
 /// "[#####...............]  25 %", without anything a log or a screen reader can't show.
-fn bar(percent: u64) -> String {
+fn progress_bar(percent: u64) -> String {
     const WIDTH: usize = 20;
     let percent = usize::try_from(percent.min(100)).unwrap_or(100);
     let filled = percent * WIDTH / 100;
@@ -172,8 +177,8 @@ fn parts_shown(progress: &Progress) -> Vec<String> {
         .take(SHOWN_MAX)
         .map(|part| {
             let (done, total) = (
-                words::bytes(part.bytes_done),
-                words::bytes(part.bytes_total),
+                words::format_bytes(part.bytes_done),
+                words::format_bytes(part.bytes_total),
             );
             format!("{}: {done} of {total}", part.name)
         })
@@ -190,7 +195,7 @@ fn parts_shown(progress: &Progress) -> Vec<String> {
     lines
 }
 
-fn standing(report: &StatusReport, node: &LocalReport) -> String {
+fn describe_availability(report: &StatusReport, node: &LocalReport) -> String {
     let refuses_logins = |it: &Finding| {
         matches!(
             it.code.known(),
@@ -215,7 +220,7 @@ fn standing(report: &StatusReport, node: &LocalReport) -> String {
         .ordinal
         .map(|o| format!("; ordinal {o}"))
         .unwrap_or_default();
-    let clock = format!("; clock {}", words::verdict(node.clock.verdict));
+    let clock = format!("; clock {}", words::verdict_label(node.clock.verdict));
     let expires = node.certificate_expires.map(|expires| {
         let left = words::age_of(report.answered_by.at, expires);
         format!("; certificate valid for {left}")
@@ -224,7 +229,7 @@ fn standing(report: &StatusReport, node: &LocalReport) -> String {
 }
 
 /// The home, and how many nodes have a commit before it returns.
-fn serving(report: &StatusReport) -> Option<String> {
+fn describe_home_and_copies(report: &StatusReport) -> Option<String> {
     let name = |home| report.members.iter().find(|member| member.node == home);
     let home = report.home.mesh.and_then(name);
     let writer = home
@@ -257,7 +262,7 @@ fn serving(report: &StatusReport) -> Option<String> {
     (!texts.is_empty()).then(|| texts.join("; "))
 }
 
-fn founding(page: &mut Page, report: &StatusReport) {
+fn write_founding(page: &mut Page, report: &StatusReport) {
     let Some(founding) = &report.founding else {
         return;
     };
@@ -282,38 +287,38 @@ fn founding(page: &mut Page, report: &StatusReport) {
     }
 }
 
-fn waiting(page: &mut Page, report: &StatusReport) {
+fn write_waiting(page: &mut Page, report: &StatusReport) {
     if report.waiting_on.is_empty() {
         return;
     }
     page.heading("WAITING ON", "");
     for waiting in &report.waiting_on {
-        let label = format!("  {:<9} ", page.clean(&waiting.kind));
+        let label = format!("  {:<9} ", page.sanitize(&waiting.kind));
         page.paragraph(&label, Tint::Odd, &waiting.text);
     }
 }
 
-fn edges(page: &mut Page, report: &StatusReport) {
+fn write_edges(page: &mut Page, report: &StatusReport) {
     if report.edges.is_empty() {
         return;
     }
-    page.heading("EDGES", &topology::summary(report));
+    page.heading("EDGES", &topology::edge_summary(report));
     if report.members.len() <= MATRIX_NODES_MAX {
-        legend(page);
-        topology::write(page, report);
+        write_legend(page);
+        topology::write_matrix(page, report);
     } else {
         page.paragraph("  ", Tint::Plain, "the matrix: pgaa-agent topology");
     }
 }
 
 /// What the matrix shows.
-pub fn legend(page: &mut Page) {
+pub fn write_legend(page: &mut Page) {
     let text = "time from a commit on the node above to its arrival at the node on the left";
     let text = page.tinted(Tint::Faint, text);
     page.line(&text);
 }
 
-fn tables(page: &mut Page, report: &StatusReport) {
+fn write_tables(page: &mut Page, report: &StatusReport) {
     let tables = &report.tables;
     if tables.replicated.is_empty() && tables.waiting.is_empty() {
         return;
@@ -324,10 +329,10 @@ fn tables(page: &mut Page, report: &StatusReport) {
         tables.waiting.len()
     );
     page.heading("TABLES", &remark);
-    rows(page, report);
+    write_row_check(page, report);
     for waiting in tables.waiting.iter().take(TABLES_SHOWN_MAX) {
         page.paragraph(
-            &format!("  {}  ", page.clean(&waiting.table)),
+            &format!("  {}  ", page.sanitize(&waiting.table)),
             Tint::Odd,
             &waiting.reason,
         );
@@ -343,7 +348,7 @@ fn tables(page: &mut Page, report: &StatusReport) {
 }
 
 /// What the row check does, when it does something.
-fn rows(page: &mut Page, report: &StatusReport) {
+fn write_row_check(page: &mut Page, report: &StatusReport) {
     let rows = &report.rows;
     let comparing = report.members.iter().find(|member| member.compares_lost);
     if let Some(member) = comparing {
@@ -374,8 +379,9 @@ fn rows(page: &mut Page, report: &StatusReport) {
     }
 }
 
-fn differences(page: &mut Page, report: &StatusReport) {
-    let mut texts = topology::differing(report, |edge| !topology::is_explained(report, edge));
+fn write_differences(page: &mut Page, report: &StatusReport) {
+    let mut texts =
+        topology::describe_differing(report, |edge| !topology::is_explained(report, edge));
     for drift in &report.node.drifts {
         let restart = if drift.needs_restart {
             ", after a restart"
@@ -387,7 +393,7 @@ fn differences(page: &mut Page, report: &StatusReport) {
             drift.name, drift.value, drift.source, drift.needed
         ));
     }
-    if let Some(held) = topology::retained(report) {
+    if let Some(held) = topology::retained_summary(report) {
         texts.push(format!("WAL is retained: {held}"));
     }
     if texts.is_empty() {
@@ -426,14 +432,14 @@ fn write_causes(page: &mut Page, causes: &[Cause<'_>]) {
         page.paragraph(&format!("  {word:<9} "), tint, &text);
         page.paragraph("         -> ", Tint::Plain, &finding.command);
         if !cause.consequences.is_empty() {
-            let text = format!("consequences: {}", consequences(cause));
+            let text = format!("consequences: {}", list_consequences(cause));
             page.paragraph("            ", Tint::Faint, &text);
         }
     }
 }
 
 /// Their codes, each once: "not_ready, edge_down, edge_down on db2".
-fn consequences(cause: &Cause<'_>) -> String {
+fn list_consequences(cause: &Cause<'_>) -> String {
     let mut names: Vec<String> = Vec::new();
     for finding in &cause.consequences {
         let name = match shared::split_member_finding(finding) {

@@ -4,23 +4,23 @@ use super::{Align, Page, Table, Tint};
 use pgaa_core::verify::{DifferentObject, StructureReport};
 
 /// Pieces that are shown at most; `-o json` has them all.
-const PIECES_SHOWN: usize = 20;
+const OBJECTS_SHOWN: usize = 20;
 
 /// Lines of a definition that are shown at most.
 const LINES_SHOWN: usize = 12;
 
 /// Writes what differs, if anything does.
-pub fn write(page: &mut Page, report: &StructureReport) {
+pub fn write_report(page: &mut Page, report: &StructureReport) {
     if !report.different.is_empty() {
         page.heading(
             "STRUCTURE",
             "equal letters are equal definitions; - where a node has none",
         );
-        letters(page, report);
-        for piece in report.different.iter().take(PIECES_SHOWN) {
-            definitions(page, piece);
+        write_letters(page, report);
+        for object in report.different.iter().take(OBJECTS_SHOWN) {
+            write_definitions(page, object);
         }
-        let shown = report.different.len().min(PIECES_SHOWN);
+        let shown = report.different.len().min(OBJECTS_SHOWN);
         let more = report.different.len() - shown + report.more;
         if more > 0 {
             page.gap();
@@ -34,25 +34,25 @@ pub fn write(page: &mut Page, report: &StructureReport) {
     }
 }
 
-fn letters(page: &mut Page, report: &StructureReport) {
+fn write_letters(page: &mut Page, report: &StructureReport) {
     let nodes = report.nodes.iter().map(|name| (name.as_str(), Align::Left));
     let headings: Vec<(&str, Align)> = [("WHAT", Align::Left)].into_iter().chain(nodes).collect();
     let mut table = Table::new(&headings);
-    for piece in report.different.iter().take(PIECES_SHOWN) {
-        let held = piece.held.iter().map(|letter| match letter {
+    for object in report.different.iter().take(OBJECTS_SHOWN) {
+        let held = object.held.iter().map(|letter| match letter {
             Some(letter) => (letter.to_string(), Tint::Plain),
             None => ("-".to_owned(), Tint::Bad),
         });
-        let name = (format!("{} {}", piece.kind, piece.name), Tint::Plain);
-        table.row([name].into_iter().chain(held).collect());
+        let name = (format!("{} {}", object.kind, object.name), Tint::Plain);
+        table.add_row([name].into_iter().chain(held).collect());
     }
     table.write(page);
 }
 
-fn definitions(page: &mut Page, piece: &DifferentObject) {
+fn write_definitions(page: &mut Page, object: &DifferentObject) {
     page.gap();
-    page.paragraph("", Tint::Plain, &format!("{} {}", piece.kind, piece.name));
-    for (letter, definition) in ('A'..='Z').zip(&piece.definitions) {
+    page.paragraph("", Tint::Plain, &format!("{} {}", object.kind, object.name));
+    for (letter, definition) in ('A'..='Z').zip(&object.definitions) {
         let mut label = format!("  {letter}  ");
         for line in definition.lines().take(LINES_SHOWN) {
             page.paragraph(&label, Tint::Plain, line);
@@ -65,7 +65,7 @@ fn definitions(page: &mut Page, piece: &DifferentObject) {
 }
 
 /// What makes the structures equal again.
-pub fn advise(page: &mut Page, report: &StructureReport) {
+pub fn write_advice(page: &mut Page, report: &StructureReport) {
     if report.different.is_empty() {
         return;
     }

@@ -1,6 +1,6 @@
 //! Tables without lines: columns parted by blanks, the widest cut when they don't fit.
 
-use super::page::{Page, Tint, clean};
+use super::page::{Page, Tint, sanitize_text};
 
 /// On which side of its column a cell stands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,7 +30,7 @@ impl Table {
     pub fn new(headings: &[(&str, Align)]) -> Table {
         let headings = headings
             .iter()
-            .map(|(heading, align)| (clean(heading), *align))
+            .map(|(heading, align)| (sanitize_text(heading), *align))
             .collect();
         Table {
             headings,
@@ -39,11 +39,11 @@ impl Table {
     }
 
     /// Adds a row.
-    pub fn row(&mut self, cells: Vec<(String, Tint)>) {
+    pub fn add_row(&mut self, cells: Vec<(String, Tint)>) {
         self.rows.push(
             cells
                 .into_iter()
-                .map(|(text, tint)| (clean(&text), tint))
+                .map(|(text, tint)| (sanitize_text(&text), tint))
                 .collect(),
         );
     }
@@ -99,7 +99,7 @@ impl Table {
         let mut line = String::new();
         for ((text, tint), ((_, align), width)) in row.iter().zip(self.headings.iter().zip(widths))
         {
-            let text = cut(text, *width);
+            let text = truncate_to_width(text, *width);
             let blanks = " ".repeat(width.saturating_sub(text.chars().count()));
             if !line.is_empty() {
                 line.push_str(&" ".repeat(GAP));
@@ -116,7 +116,7 @@ impl Table {
 
 /// Text of at most `width` characters; what is cut shows as '…'.
 #[must_use]
-pub fn cut(text: &str, width: usize) -> String {
+pub fn truncate_to_width(text: &str, width: usize) -> String {
     if text.chars().count() <= width {
         return text.to_owned();
     }

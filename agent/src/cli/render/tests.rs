@@ -34,7 +34,7 @@ fn assert_golden(name: &str, columns: usize, text: &str) {
 #[test]
 fn the_status_of_a_mesh() {
     for columns in [80, 100] {
-        let text = page(columns, |page| status::write(page, &fixture::mesh()));
+        let text = page(columns, |page| status::write_report(page, &fixture::mesh()));
         assert_golden("mesh", columns, &text);
     }
 }
@@ -42,7 +42,9 @@ fn the_status_of_a_mesh() {
 #[test]
 fn the_status_while_forming() {
     for columns in [80, 100] {
-        let text = page(columns, |page| status::write(page, &fixture::forming()));
+        let text = page(columns, |page| {
+            status::write_report(page, &fixture::forming())
+        });
         assert_golden("forming", columns, &text);
     }
 }
@@ -50,7 +52,9 @@ fn the_status_while_forming() {
 #[test]
 fn the_status_while_joining() {
     for columns in [80, 100] {
-        let text = page(columns, |page| status::write(page, &fixture::joining()));
+        let text = page(columns, |page| {
+            status::write_report(page, &fixture::joining())
+        });
         assert_golden("joining", columns, &text);
     }
 }
@@ -58,7 +62,9 @@ fn the_status_while_joining() {
 #[test]
 fn the_clocks() {
     for columns in [80, 100] {
-        let text = page(columns, |page| clock::write(page, &fixture::odd_clock()));
+        let text = page(columns, |page| {
+            clock::write_report(page, &fixture::odd_clock())
+        });
         assert_golden("clock", columns, &text);
     }
 }
@@ -100,14 +106,14 @@ fn a_matrix_too_wide_for_the_page_comes_in_blocks() {
         report.members.push(member);
     }
     for columns in [80, 100] {
-        let text = page(columns, |page| topology::write(page, &report));
+        let text = page(columns, |page| topology::write_matrix(page, &report));
         assert_golden("topology", columns, &text);
     }
 }
 
 #[test]
 fn every_warning_ends_in_its_command() {
-    let text = page(80, |page| status::write(page, &fixture::mesh()));
+    let text = page(80, |page| status::write_report(page, &fixture::mesh()));
     for finding in fixture::mesh().findings {
         assert!(text.contains(&format!("-> {}", finding.command)), "{text}");
     }
@@ -115,10 +121,10 @@ fn every_warning_ends_in_its_command() {
 
 #[test]
 fn without_colour_no_escape_reaches_the_terminal_and_with_it_only_ours() {
-    let text = page(80, |page| status::write(page, &fixture::mesh()));
+    let text = page(80, |page| status::write_report(page, &fixture::mesh()));
     assert!(!text.contains('\x1b'), "{text:?}");
     let mut coloured = Page::new(80, true, TimeZone::UTC);
-    status::write(&mut coloured, &fixture::mesh());
+    status::write_report(&mut coloured, &fixture::mesh());
     let coloured = coloured.into_text();
     assert!(
         coloured.contains("\x1b[32m") && !coloured.contains("\x1b[2J"),
@@ -128,9 +134,9 @@ fn without_colour_no_escape_reaches_the_terminal_and_with_it_only_ours() {
 
 #[test]
 fn long_words_are_broken_and_nothing_is_lost() {
-    let lines = page::wrap("a bb abcdefghij c", 4);
+    let lines = page::wrap_text("a bb abcdefghij c", 4);
     assert_eq!(lines, ["a bb", "abcd", "efgh", "ij c"]);
-    assert_eq!(page::wrap("", 4), [""]);
+    assert_eq!(page::wrap_text("", 4), [""]);
 }
 
 #[test]
@@ -162,14 +168,14 @@ fn a_comparison_that_found_something() {
     different[0].repaired = true;
     let why = "b: PostgreSQL refused comparing a table: canceling statement".to_owned();
     let own = fixture::unreplicated;
-    let told = vec![
+    let reported = vec![
         Ok(own()),
         Ok(own().split_off(2)),
         Err("c: upgrade it".to_owned()),
     ];
     let uncompared = UncomparedReport {
         waiting: fixture::mesh().tables.waiting,
-        ..UncomparedReport::of(told)
+        ..UncomparedReport::of(reported)
     };
     let report = ComparisonReport {
         schema_version: 1,
@@ -197,7 +203,7 @@ fn a_comparison_of_databases_that_are_made_differently() {
     use pgaa_core::verify::{
         ComparisonReport, DifferentObject, OrphanRows, OrphansReport, StructureReport,
     };
-    let piece = |kind: &str, name: &str, held: &str, definitions: &[&str]| DifferentObject {
+    let object = |kind: &str, name: &str, held: &str, definitions: &[&str]| DifferentObject {
         kind: kind.to_owned(),
         name: name.to_owned(),
         held: held.chars().map(|c| (c != '-').then_some(c)).collect(),
@@ -212,19 +218,19 @@ fn a_comparison_of_databases_that_are_made_differently() {
                 .to_owned(),
         ],
         different: vec![
-            piece(
+            object(
                 "function",
                 "public.f()",
                 "AB",
                 &[&body, "CREATE FUNCTION f()\nEND"],
             ),
-            piece(
+            object(
                 "column",
                 "public.orders.note",
                 "AB",
                 &["text", "text DEFAULT 'none'"],
             ),
-            piece(
+            object(
                 "index",
                 "public.orders_by_customer",
                 "A-",

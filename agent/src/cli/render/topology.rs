@@ -12,7 +12,7 @@ const COLUMN_MIN: usize = 10;
 
 type Edges<'a> = BTreeMap<(NodeId, NodeId), &'a EdgeRow>;
 
-fn index(report: &StatusReport) -> Edges<'_> {
+fn index_edges(report: &StatusReport) -> Edges<'_> {
     report
         .edges
         .iter()
@@ -22,7 +22,7 @@ fn index(report: &StatusReport) -> Edges<'_> {
 
 /// The state of an edge as a word for people.
 #[must_use]
-pub fn word(state: EdgeState) -> &'static str {
+pub fn state_label(state: EdgeState) -> &'static str {
     match state {
         EdgeState::Unknown => "unknown",
         EdgeState::Missing => "missing",
@@ -34,7 +34,7 @@ pub fn word(state: EdgeState) -> &'static str {
     }
 }
 
-fn cell(edge: Option<&&EdgeRow>) -> (String, Tint) {
+fn edge_cell(edge: Option<&&EdgeRow>) -> (String, Tint) {
     let Some(edge) = edge else {
         return ("?".to_owned(), Tint::Odd);
     };
@@ -46,14 +46,14 @@ fn cell(edge: Option<&&EdgeRow>) -> (String, Tint) {
     };
     let text = match (edge.state, edge.lag_ms) {
         (EdgeState::Down, _) if edge.relayed_by.is_some() => "relayed".to_owned(),
-        (EdgeState::Replicating, Some(lag)) => words::lag(lag),
+        (EdgeState::Replicating, Some(lag)) => words::format_lag(lag),
         (EdgeState::Replicating, None) => "ok".to_owned(),
         (EdgeState::Unknown, _) => "?".to_owned(),
         (EdgeState::Connecting, _) if edge.is_applying() => "applying".to_owned(),
         (EdgeState::Connecting, _) => "starting".to_owned(),
         (EdgeState::NeedsResync, _) => "resync!".to_owned(),
         (EdgeState::Missing | EdgeState::Disabled | EdgeState::Down, _) => {
-            word(edge.state).to_owned()
+            state_label(edge.state).to_owned()
         }
     };
     (text, tint)
@@ -66,12 +66,12 @@ fn row_age(report: &StatusReport, edges: &Edges<'_>, subscriber: &MemberReport) 
         .filter_map(|m| edges.get(&(subscriber.node, m.node)));
     own.map(|edge| edge.age_ms)
         .max()
-        .map_or_else(|| "-".to_owned(), words::age)
+        .map_or_else(|| "-".to_owned(), words::format_age)
 }
 
 /// Writes the matrix, in as many blocks of columns as the page needs.
-pub fn write(page: &mut Page, report: &StatusReport) {
-    let edges = index(report);
+pub fn write_matrix(page: &mut Page, report: &StatusReport) {
+    let edges = index_edges(report);
     let names = report
         .members
         .iter()
@@ -90,11 +90,11 @@ pub fn write(page: &mut Page, report: &StatusReport) {
             for provider in providers {
                 row.push(match subscriber.node == provider.node {
                     true => ("-".to_owned(), Tint::Faint),
-                    false => cell(edges.get(&(subscriber.node, provider.node))),
+                    false => edge_cell(edges.get(&(subscriber.node, provider.node))),
                 });
             }
             row.push((row_age(report, &edges, subscriber), Tint::Faint));
-            table.row(row);
+            table.add_row(row);
         }
         table.write(page);
     }
@@ -102,7 +102,7 @@ pub fn write(page: &mut Page, report: &StatusReport) {
 
 /// "5 of 6 replicating, slowest 12 ms".
 #[must_use]
-pub fn summary(report: &StatusReport) -> String {
+pub fn edge_summary(report: &StatusReport) -> String {
     let replicating: Vec<&EdgeRow> = report
         .edges
         .iter()
@@ -110,7 +110,7 @@ pub fn summary(report: &StatusReport) -> String {
         .collect();
     let slowest = replicating.iter().filter_map(|edge| edge.lag_ms).max();
     let slowest = slowest
-        .map(|lag| format!(", slowest {}", words::lag(lag)))
+        .map(|lag| format!(", slowest {}", words::format_lag(lag)))
         .unwrap_or_default();
     format!(
         "{} of {} replicating{slowest}",
@@ -129,7 +129,7 @@ pub fn is_explained(report: &StatusReport, edge: &EdgeRow) -> bool {
 /// Each edge of those wanted that isn't what it should be, in words: "node-1 <- node-3 is down, should
 /// be replicating: connection refused".
 #[must_use]
-pub fn differing(report: &StatusReport, wanted: impl Fn(&EdgeRow) -> bool) -> Vec<String> {
+pub fn describe_differing(report: &StatusReport, wanted: impl Fn(&EdgeRow) -> bool) -> Vec<String> {
     let name = |node: NodeId| {
         let member = report.members.iter().find(|member| member.node == node);
         member.map_or_else(|| node.short(), |member| member.name.clone())
@@ -148,9 +148,9 @@ pub fn differing(report: &StatusReport, wanted: impl Fn(&EdgeRow) -> bool) -> Ve
                 if edge.is_applying() {
                     "applying"
                 } else {
-                    word(edge.state)
+                    state_label(edge.state)
                 },
-                word(edge.desired),
+                state_label(edge.desired),
                 edge.detail
             )
         })
@@ -158,17 +158,17 @@ pub fn differing(report: &StatusReport, wanted: impl Fn(&EdgeRow) -> bool) -> Ve
 }
 
 /// "5.3 GB of 9.0 GB for node-3 (disk full in 90 min)".
-fn held(edge: &EdgeRow, name: &str) -> String {
+fn describe_retention(edge: &EdgeRow, name: &str) -> String {
     let of = edge
         .budget_bytes
-        .map(|budget| format!(" of {}", words::bytes(budget)));
+        .map(|budget| format!(" of {}", words::format_bytes(budget)));
     let full = edge.full_in_s.map(|seconds| {
-        let within = words::age(seconds.max(1).saturating_mul(1_000));
+        let within = words::format_age(seconds.max(1).saturating_mul(1_000));
         format!(" (disk full in {within})")
     });
     format!(
         "{}{} for {name}{}",
-        words::bytes(edge.retained_bytes.unwrap_or_default()),
+        words::format_bytes(edge.retained_bytes.unwrap_or_default()),
         of.unwrap_or_default(),
         full.unwrap_or_default()
     )
@@ -176,7 +176,7 @@ fn held(edge: &EdgeRow, name: &str) -> String {
 
 /// Bytes retained for each subscriber, where this node is the provider, when it is worth saying.
 #[must_use]
-pub fn retained(report: &StatusReport) -> Option<String> {
+pub fn retained_summary(report: &StatusReport) -> Option<String> {
     // Below this a slot retains what any busy server does between two checkpoints.
     const WORTH_SAYING_BYTES: u64 = 256 * 1024 * 1024;
     let name = |node: NodeId| {
@@ -193,7 +193,7 @@ pub fn retained(report: &StatusReport) -> Option<String> {
             edge.retained_bytes
                 .is_some_and(|bytes| bytes >= WORTH_SAYING_BYTES)
         })
-        .map(|edge| held(edge, name(edge.subscriber)))
+        .map(|edge| describe_retention(edge, name(edge.subscriber)))
         .collect();
     (!held.is_empty()).then(|| held.join(", "))
 }

@@ -6,11 +6,11 @@ use pgaa_core::verify::{Uncompared, UncomparedReport};
 
 /// Names of one kind that `status` shows, and that `verify` does.
 const NAMED: usize = 3;
-const NAMED_BY_VERIFY: usize = 20;
+const QUEUED_BY_VERIFY: usize = 20;
 
 /// Writes what this node has for itself: a line for what may hold data that others miss, and one for all
 /// the rest.
-pub fn write(page: &mut Page, found: &[Unreplicated]) {
+pub fn write_local(page: &mut Page, found: &[Unreplicated]) {
     if found.is_empty() {
         return;
     }
@@ -29,7 +29,7 @@ pub fn write(page: &mut Page, found: &[Unreplicated]) {
     let plain = |one: &&Unreplicated| one.kind.command("").is_none() && !is_named(one.kind);
     for one in found.iter().filter(|one| !plain(one)) {
         page.paragraph("  ", Tint::Plain, &one.in_words(NAMED));
-        advise(page, one.kind, &one.names);
+        write_advice(page, one.kind, &one.names);
     }
     let rest: Vec<String> = found
         .iter()
@@ -52,9 +52,9 @@ pub fn write_uncompared(page: &mut Page, report: &UncomparedReport, nodes: &[Str
     }
     for one in &report.found {
         let count = one.counts.iter().flatten().copied().max().unwrap_or(0);
-        let names = abbreviate_names(&one.names, count, NAMED_BY_VERIFY);
-        line(page, one.kind, count, &names, &counts(one, nodes));
-        advise(page, one.kind, &one.names);
+        let names = abbreviate_names(&one.names, count, QUEUED_BY_VERIFY);
+        write_line(page, one.kind, count, &names, &counts_by_node(one, nodes));
+        write_advice(page, one.kind, &one.names);
     }
     for text in &report.left_out {
         page.gap();
@@ -62,13 +62,13 @@ pub fn write_uncompared(page: &mut Page, report: &UncomparedReport, nodes: &[Str
     }
 }
 
-fn line(page: &mut Page, kind: UnreplicatedKind, count: u64, names: &str, counts: &str) {
+fn write_line(page: &mut Page, kind: UnreplicatedKind, count: u64, names: &str, counts: &str) {
     let colon = if names.is_empty() { "" } else { ": " };
     let text = format!("{}{counts}{colon}{names}", kind.counted(count));
     page.paragraph("  ", Tint::Plain, &text);
 }
 
-fn advise(page: &mut Page, kind: UnreplicatedKind, names: &[String]) {
+fn write_advice(page: &mut Page, kind: UnreplicatedKind, names: &[String]) {
     let first = names.first().map_or("", String::as_str);
     if let Some(command) = kind.command(first) {
         page.paragraph("         -> ", Tint::Plain, &command);
@@ -76,7 +76,7 @@ fn advise(page: &mut Page, kind: UnreplicatedKind, names: &[String]) {
 }
 
 /// " (a 0, b 7)", where the nodes have different numbers of them.
-fn counts(one: &Uncompared, nodes: &[String]) -> String {
+fn counts_by_node(one: &Uncompared, nodes: &[String]) -> String {
     if one.counts.windows(2).all(|pair| pair[0] == pair[1]) {
         return String::new();
     }

@@ -10,7 +10,7 @@ const ROWS_SHOWN: usize = 20;
 /// Writes the outcome.
 pub fn write_report(page: &mut Page, report: &ComparisonReport) {
     // Whatever takes less than a second counts as one.
-    let took = words::age(report.took_ms.max(1_000));
+    let took = words::format_age(report.took_ms.max(1_000));
     let remark = format!("{} compared in {took}", report.nodes.join(", "));
     page.heading("TABLES", &remark);
     let mut tables = Table::new(&[
@@ -20,7 +20,7 @@ pub fn write_report(page: &mut Page, report: &ComparisonReport) {
     ]);
     for table in &report.tables {
         let (outcome, tint) = outcome_cell(table);
-        tables.row(vec![
+        tables.add_row(vec![
             (table.table.clone(), Tint::Plain),
             (table.rows.to_string(), Tint::Plain),
             (outcome, tint),
@@ -34,10 +34,10 @@ pub fn write_report(page: &mut Page, report: &ComparisonReport) {
         write_details(page, report, table);
     }
     if let Some(report) = &report.structure {
-        structure::write(page, report);
+        structure::write_report(page, report);
     }
     if let Some(found) = &report.orphans {
-        orphans::write(page, found, &report.nodes);
+        orphans::write_report(page, found, &report.nodes);
     }
     if let Some(uncompared) = &report.uncompared {
         unreplicated::write_uncompared(page, uncompared, &report.nodes);
@@ -53,10 +53,10 @@ pub fn write_report(page: &mut Page, report: &ComparisonReport) {
         page.paragraph("       -> ", Tint::Plain, "pgaa-agent verify --resume");
     }
     if let Some(report) = &report.structure {
-        structure::advise(page, report);
+        structure::write_advice(page, report);
     }
     if let Some(found) = &report.orphans {
-        orphans::advise(page, found);
+        orphans::write_advice(page, found);
     }
     if report.finding() == ComparisonResult::Different {
         let reported = report.tables.iter().flat_map(|table| &table.different);
@@ -138,7 +138,7 @@ fn write_details(page: &mut Page, report: &ComparisonReport, table: &TableReport
         };
         let resolution = row.resolution.clone().unwrap_or_default();
         let resolution = ruled.then_some((resolution, tint));
-        rows.row([key].into_iter().chain(held).chain(resolution).collect());
+        rows.add_row([key].into_iter().chain(held).chain(resolution).collect());
     }
     rows.write(page);
     let more = table.different.len().saturating_sub(ROWS_SHOWN);

@@ -2,7 +2,7 @@
 
 use super::print_progress;
 use crate::cli::exit::{CommandFailure, Exit};
-use crate::cli::terminal::print;
+use crate::cli::terminal::print_text;
 use crate::clock::Clocks;
 use crate::config::{Loaded, Settings};
 use crate::restore::found::{MeshRestore, MeshRestoreRequest};
@@ -36,11 +36,11 @@ pub async fn restore_mesh(
         anyhow::anyhow!("{error:#}\nRepeat the command, with other arguments if necessary, or undo it with --abandon")
     })?;
     if role == Role::Founder {
-        print(&format!("restored {summary}\n"))?;
+        print_text(&format!("restored {summary}\n"))?;
     }
-    print("done. Start it: systemctl restart pgaa-provision pgaa-agent\n")?;
+    print_text("done. Start it: systemctl restart pgaa-provision pgaa-agent\n")?;
     if role == Role::Founder {
-        print(&format!(
+        print_text(&format!(
             "The new cluster forms when {} nodes are there. On each other machine, with the same new token: \
              pgaa-agent cluster restore --join\n",
             settings.policy.expect
@@ -56,7 +56,7 @@ pub fn abandon_restore(settings: &Settings, yes: bool) -> Result<Exit, CommandFa
         return preview_steps(restore.abandon_in_words().into_iter());
     }
     restore.abandon()?;
-    print(
+    print_text(
         "this node is as it was before the restore. Start it: systemctl start postgresql pgaa-agent\n",
     )?;
     Ok(Exit::Ok)
@@ -64,9 +64,9 @@ pub fn abandon_restore(settings: &Settings, yes: bool) -> Result<Exit, CommandFa
 
 fn preview_steps(steps: impl Iterator<Item = String>) -> Result<Exit, CommandFailure> {
     for (step, number) in steps.zip(1..) {
-        print(&format!("{number}. {step}\n"))?;
+        print_text(&format!("{number}. {step}\n"))?;
     }
-    print(
+    print_text(
         "Nothing was done. Add --yes to do it. If it is interrupted, run the same command again.\n",
     )?;
     Ok(Exit::Ok)

@@ -3,8 +3,8 @@
 use super::become_owner;
 use crate::cli::args::Global;
 use crate::cli::exit::{CommandFailure, Exit};
-use crate::cli::terminal::print;
-use crate::cli::{drive, session};
+use crate::cli::terminal::print_text;
+use crate::cli::{run_blocking, session};
 use crate::config::Settings;
 use crate::postgres::{Postgres, Source};
 use anyhow::Context;
@@ -13,9 +13,9 @@ use std::os::unix::fs::DirBuilderExt;
 
 /// Writes the database to standard output.
 pub fn run_dump(global: &Global) -> Result<Exit, CommandFailure> {
-    let settings = session::load(global)?.settings;
+    let settings = session::load_config(global)?.settings;
     become_owner(&settings, None)?;
-    drive(async { Ok(write_dump(&settings).await.map(|()| Exit::Ok)?) })
+    run_blocking(async { Ok(write_dump(&settings).await.map(|()| Exit::Ok)?) })
 }
 
 async fn write_dump(settings: &Settings) -> anyhow::Result<()> {
@@ -24,7 +24,7 @@ async fn write_dump(settings: &Settings) -> anyhow::Result<()> {
         postgres.archive.plain_roles().await?,
         postgres.replication.local_conninfo()?,
     );
-    print(&format!("\\encoding UTF8\n{}\n", roles.join("\n")))?;
+    print_text(&format!("\\encoding UTF8\n{}\n", roles.join("\n")))?;
     let directory = settings
         .paths
         .state_dir
@@ -38,7 +38,7 @@ async fn write_dump(settings: &Settings) -> anyhow::Result<()> {
         .await;
     fs::remove_dir_all(&directory)?;
     dumped?;
-    Ok(print(
+    Ok(print_text(
         &(postgres.archive.plain_sequences().await?.join("\n") + "\n"),
     )?)
 }

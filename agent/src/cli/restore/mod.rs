@@ -15,8 +15,8 @@ pub use repository::list_without_agent;
 use super::args::{Global, Output};
 use super::exit::{CommandFailure, Exit};
 use super::render::lost as render;
-use super::terminal::{page, print};
-use super::{drive, old_names, session};
+use super::terminal::{new_page, print_text};
+use super::{old_names, run_blocking, session};
 use crate::config::Settings;
 use crate::postgres::Postgres;
 use crate::postgres::instance::owner::Owner;
@@ -45,11 +45,11 @@ use std::path::{Path, PathBuf};
 
 /// Runs one of them.
 pub fn run_command(global: &Global, command: RestoreCommand) -> Result<Exit, CommandFailure> {
-    let settings = session::load(global)?.settings;
+    let settings = session::load_config(global)?.settings;
     match command {
         RestoreCommand::Restore { to, past, output } => {
             become_owner(&settings, Some(&to))?;
-            drive(restore_beside(&settings, to, &past, output.output))
+            run_blocking(restore_beside(&settings, to, &past, output.output))
         }
         RestoreCommand::RemoveCopy { directory } => {
             become_owner(&settings, None)?;
@@ -57,15 +57,15 @@ pub fn run_command(global: &Global, command: RestoreCommand) -> Result<Exit, Com
         }
         RestoreCommand::RemoveMesh { mesh, yes } => {
             become_owner(&settings, None)?;
-            drive(repository::remove_mesh(&settings, &mesh, yes))
+            run_blocking(repository::remove_mesh(&settings, &mesh, yes))
         }
         RestoreCommand::Verify { scratch, output } => {
             become_owner(&settings, scratch.as_deref())?;
-            drive(prove::verify_backups(&settings, scratch, output.output))
+            run_blocking(prove::verify_backups(&settings, scratch, output.output))
         }
         RestoreCommand::Diff(arguments) => {
             become_owner(&settings, arguments.scratch.as_deref())?;
-            drive(run_diff(&settings, &arguments, None))
+            run_blocking(run_diff(&settings, &arguments, None))
         }
         RestoreCommand::RecoverRows {
             diff: arguments,
@@ -73,7 +73,7 @@ pub fn run_command(global: &Global, command: RestoreCommand) -> Result<Exit, Com
             yes,
         } => {
             become_owner(&settings, arguments.scratch.as_deref())?;
-            drive(run_diff(
+            run_blocking(run_diff(
                 &settings,
                 &arguments,
                 Some(Recovery { changed, yes }),
@@ -89,19 +89,19 @@ pub fn run_cluster_restore(
     join: bool,
     yes: bool,
 ) -> Result<Exit, CommandFailure> {
-    let loaded = session::load(global)?;
+    let loaded = session::load_config(global)?;
     become_owner(&loaded.settings, None)?;
     let request = MeshRestoreRequest {
         role: if join { Role::Joiner } else { Role::Founder },
         source: parse_source(past)?,
         typed: past.target_time.clone(),
     };
-    drive(anew::restore_mesh(&loaded, request, yes))
+    run_blocking(anew::restore_mesh(&loaded, request, yes))
 }
 
 /// `cluster restore --abandon`
 pub fn run_abandon(global: &Global, yes: bool) -> Result<Exit, CommandFailure> {
-    let settings = session::load(global)?.settings;
+    let settings = session::load_config(global)?.settings;
     become_owner(&settings, None)?;
     anew::abandon_restore(&settings, yes)
 }
@@ -189,7 +189,7 @@ pub fn parse_target(option: &str, text: &str) -> Result<Target, CommandFailure> 
 }
 
 fn print_progress(text: &str) {
-    let _ = writeln!(io::stderr(), "{}", super::render::clean(text));
+    let _ = writeln!(io::stderr(), "{}", super::render::sanitize_text(text));
 }
 
 /// `backup restore`
@@ -224,14 +224,14 @@ async fn restore_beside(
             "backup": manifest.backup,
             "recovered_to": manifest.recovered_to,
         });
-        print(&format!("{document}\n"))?;
+        print_text(&format!("{document}\n"))?;
         return Ok(Exit::Ok);
     }
     let until = manifest
         .recovered_to
         .as_deref()
         .unwrap_or("the backup itself");
-    print(&format!(
+    print_text(&format!(
         "a copy of the database runs apart from the mesh; its last commit is of {until}\n\
          to look into it, as root or {owner}:\n  {psql}\n\
          what was lost since:\n  pgaa-agent backup diff --from {directory}\n\
@@ -251,8 +251,8 @@ fn remove_copy(settings: &Settings, directory: &Path) -> Result<Exit, CommandFai
         )
     })?;
     match RestoredInstance::new(scratch, settings).discard()? {
-        None => print("it is stopped and removed\n")?,
-        Some(left) => print(&format!("it is stopped and removed; {left}\n"))?,
+        None => print_text("it is stopped and removed\n")?,
+        Some(left) => print_text(&format!("it is stopped and removed; {left}\n"))?,
     }
     Ok(Exit::Ok)
 }
@@ -406,15 +406,15 @@ fn confirm_recovery(report: &LostReport, changed: bool) -> Result<(), CommandFai
             "standard input is not a terminal: add --yes to insert the rows without confirmation";
         return Err(CommandFailure::new(Exit::Usage, text));
     }
-    let mut page = page();
-    render::write(&mut page, report);
+    let mut page = new_page();
+    render::write_report(&mut page, report);
     let (deleted, differing) = report.totals();
     let also = match changed {
         true => format!(", and sets {differing} to what they were"),
         false => String::new(),
     };
     let rows = count_noun(deleted, "row", "rows");
-    print(&format!(
+    print_text(&format!(
         "{}\nThis inserts {rows} again{also}. Triggers fire, and all nodes get them.\n\
          Type yes to go on: ",
         page.into_text()
@@ -434,15 +434,15 @@ fn show_report(
 ) -> Result<(), CommandFailure> {
     if output == Output::Json {
         let json = serde_json::to_string(report).context("the report")?;
-        print(&format!("{json}\n"))?;
+        print_text(&format!("{json}\n"))?;
         return Ok(());
     }
-    let mut page = page();
-    render::write(&mut page, report);
+    let mut page = new_page();
+    render::write_report(&mut page, report);
     if recovery.is_none() && report.totals() != (0, 0) {
-        render::advise(&mut page);
+        render::write_advice(&mut page);
     }
-    print(&page.into_text())?;
+    print_text(&page.into_text())?;
     Ok(())
 }
 

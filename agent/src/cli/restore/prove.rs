@@ -4,7 +4,7 @@ use super::print_progress;
 use crate::cli::args::Output;
 use crate::cli::exit::{CommandFailure, Exit};
 use crate::cli::render::proof as render;
-use crate::cli::terminal::{page, print};
+use crate::cli::terminal::{new_page, print_text};
 use crate::config::Settings;
 use crate::restore::{proof, scratch_root};
 use anyhow::Context;
@@ -30,12 +30,12 @@ pub async fn verify_backups(
     match output {
         Output::Json => {
             let json = serde_json::to_string(&proof).context("the result")?;
-            print(&format!("{json}\n"))?;
+            print_text(&format!("{json}\n"))?;
         }
         Output::Text => {
-            let mut page = page();
-            render::write(&mut page, &proof);
-            print(&page.into_text())?;
+            let mut page = new_page();
+            render::write_report(&mut page, &proof);
+            print_text(&page.into_text())?;
         }
     }
     Ok(if proof.has_passed() {

@@ -5,7 +5,7 @@ use crate::backup::Listing;
 use crate::cli::args::Global;
 use crate::cli::exit::{CommandFailure, Exit};
 use crate::cli::session;
-use crate::cli::terminal::print;
+use crate::cli::terminal::print_text;
 use crate::config::Settings;
 use crate::control::ActOutcome;
 use crate::restore::{mesh_in_words, own_mesh, program_of};
@@ -14,7 +14,7 @@ use pgaa_core::backup::meshes::{MeshRelation, Meshes};
 
 /// What an agent would answer.
 pub async fn list_without_agent(global: &Global) -> Result<ActOutcome, CommandFailure> {
-    let settings = session::load(global)?.settings;
+    let settings = session::load_config(global)?.settings;
     become_owner(&settings, None)?;
     let contents = program_of(&settings)?
         .contents()
@@ -29,7 +29,7 @@ pub async fn remove_mesh(
     name: &str,
     yes: bool,
 ) -> Result<Exit, CommandFailure> {
-    print(&remove_backups(settings, name, yes).await?)?;
+    print_text(&remove_backups(settings, name, yes).await?)?;
     Ok(Exit::Ok)
 }
 

@@ -1,6 +1,6 @@
 //! The keys of `[backup]`.
 
-use super::{ConfigKey, Default, KeyKind, key};
+use super::{ConfigKey, Default, KeyKind, define_key};
 
 /// What repositories can be; the words are pgBackRest's.
 pub const REPOSITORIES: &[&str] = &["off", "posix", "s3", "azure", "gcs", "sftp"];
@@ -10,7 +10,7 @@ const COMPRESSIONS: &[&str] = &["none", "gz", "lz4", "zst", "bz2"];
 
 /// Every key of the section, in the order of the sample file.
 pub(super) const KEYS: &[ConfigKey] = &[
-    key(
+    define_key(
         "backup.repository",
         KeyKind::Word(REPOSITORIES),
         Default::Text("off"),
@@ -19,56 +19,56 @@ pub(super) const KEYS: &[ConfigKey] = &[
          over if it fails. posix is a directory that all nodes share, for example over NFS. If a mesh had backups \
          and this setting disappears, status warns; set it to off to stop backups on purpose.",
     ),
-    key(
+    define_key(
         "backup.path",
         KeyKind::Path,
         Default::Unset("/pgaa/ followed by cluster.name; posix has no default"),
         "\"/pgaa/shop\"",
         "The directory in the repository.",
     ),
-    key(
+    define_key(
         "backup.bucket",
         KeyKind::Text,
         Default::Text(""),
         "\"shop-backups\"",
         "The S3 or GCS bucket, or the Azure container.",
     ),
-    key(
+    define_key(
         "backup.endpoint",
         KeyKind::Text,
         Default::Text(""),
         "\"s3.eu-central-1.amazonaws.com\"",
         "The host name of the S3 or SFTP server. Azure and GCS need it only for a non-standard endpoint.",
     ),
-    key(
+    define_key(
         "backup.port",
         super::PORT,
         Default::Unset("443, or 22 for SFTP"),
         "9000",
         "The endpoint's port.",
     ),
-    key(
+    define_key(
         "backup.region",
         KeyKind::Text,
         Default::Text("us-east-1"),
         "\"eu-central-1\"",
         "The S3 region.",
     ),
-    key(
+    define_key(
         "backup.uri_style",
         KeyKind::Word(&["host", "path"]),
         Default::Text("host"),
         "\"path\"",
         "Whether S3 requests name the bucket in the host name or in the path. Most S3-compatible servers need path.",
     ),
-    key(
+    define_key(
         "backup.ca_file",
         KeyKind::Path,
         Default::Unset("the operating system's CA certificates"),
         "\"/etc/pgaa/backup-ca.crt\"",
         "The file with the CA certificates that verify the endpoint's certificate.",
     ),
-    key(
+    define_key(
         "backup.key_type",
         KeyKind::Word(KEY_TYPES),
         Default::Unset("shared; service for GCS"),
@@ -76,14 +76,14 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "How pgBackRest authenticates to the repository. S3: shared, auto (the machine's role) or web-id. Azure: \
          shared, sas or auto. GCS: service, auto or token.",
     ),
-    key(
+    define_key(
         "backup.key_id",
         KeyKind::Text,
         Default::Text(""),
         "\"AKIAEXAMPLE\"",
         "The S3 access key ID, the Azure account, or the SFTP user. The secret goes into backup.key_file.",
     ),
-    key(
+    define_key(
         "backup.key_file",
         KeyKind::Path,
         Default::Unset("the systemd credential pgaa.backup-key, else /etc/pgaa/backup-key"),
@@ -91,14 +91,14 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "The file with the repository's secret: the S3 secret access key, the Azure or GCS key or token, or the \
          SFTP private key.",
     ),
-    key(
+    define_key(
         "backup.known_hosts_file",
         KeyKind::Path,
         Default::Unset("the known_hosts file of the user postgres"),
         "\"/etc/pgaa/backup-known-hosts\"",
         "The file with the SFTP server's host key, in the known_hosts format of ssh.",
     ),
-    key(
+    define_key(
         "backup.cipher_file",
         KeyKind::Path,
         Default::Unset(
@@ -108,21 +108,21 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "The file with the passphrase that encrypts the repository. You can't change the passphrase later, and you \
          can't restore without it.",
     ),
-    key(
+    define_key(
         "backup.compress",
         KeyKind::Word(COMPRESSIONS),
         Default::Text("zst"),
         "\"lz4\"",
         "How backups and WAL are compressed.",
     ),
-    key(
+    define_key(
         "backup.processes",
         KeyKind::Integer { min: 1, max: 64 },
         Default::Integer(1),
         "2",
         "How many processes take a backup, at low priority.",
     ),
-    key(
+    define_key(
         "backup.full",
         KeyKind::Text,
         Default::Text("0 1 * * 0"),
@@ -130,21 +130,21 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "The schedule of full backups, in cron format (minute, hour, day of the month, month, day of the week) and \
          the machine's time zone. A missed backup is taken as soon as possible.",
     ),
-    key(
+    define_key(
         "backup.differential",
         KeyKind::Text,
         Default::Text("0 1 * * 1-6"),
         "\"0 1 * * 1-6\"",
         "The schedule of differential backups, in the format of backup.full, or \"off\".",
     ),
-    key(
+    define_key(
         "backup.incremental",
         KeyKind::Text,
         Default::Text("off"),
         "\"0 */4 * * *\"",
         "The schedule of incremental backups, in the format of backup.full, or \"off\".",
     ),
-    key(
+    define_key(
         "backup.verify_schedule",
         KeyKind::Text,
         Default::Text("0 4 * * 0"),
@@ -153,28 +153,28 @@ pub(super) const KEYS: &[ConfigKey] = &[
          backups restores the newest one and compares it with the live rows. The disk of paths.state_dir needs room \
          for a copy of the database.",
     ),
-    key(
+    define_key(
         "backup.keep_full",
         KeyKind::Integer { min: 1, max: 9_999 },
         Default::Integer(2),
         "2",
         "How many full backups are kept, with the backups that depend on them and all WAL since the oldest.",
     ),
-    key(
+    define_key(
         "backup.keep_days",
         KeyKind::Integer { min: 1, max: 9_999 },
         Default::Unset("not set, so backup.keep_full applies"),
         "14",
         "Keep enough backups and WAL to restore to any time within this many days. It overrides backup.keep_full.",
     ),
-    key(
+    define_key(
         "backup.keep_differential",
         KeyKind::Integer { min: 1, max: 9_999 },
         Default::Unset("each is kept as long as its full backup"),
         "7",
         "How many differential backups are kept.",
     ),
-    key(
+    define_key(
         "backup.archive_timeout_s",
         KeyKind::Integer { min: 0, max: 3_600 },
         Default::Integer(60),
@@ -182,7 +182,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "The longest time before a change's WAL is archived, in seconds; 0 archives only full segments. If all \
          machines are lost at once, the changes of this last interval are lost.",
     ),
-    key(
+    define_key(
         "backup.waiting_max_mb",
         KeyKind::Integer {
             min: 64,
@@ -194,7 +194,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
          discards the WAL, so that period can't be restored. It takes a full backup when the repository is \
          reachable again.",
     ),
-    key(
+    define_key(
         "backup.failover_after_s",
         KeyKind::Integer {
             min: 10,
@@ -204,42 +204,42 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "600",
         "How long the node that owns the backups may be unreachable or behind before another node takes over, in seconds.",
     ),
-    key(
+    define_key(
         "backup.prefer_sites",
         KeyKind::List,
         Default::EmptyList,
         "[\"eu-west\"]",
         "Sites whose nodes should own the backups if possible.",
     ),
-    key(
+    define_key(
         "backup.prefer_nodes",
         KeyKind::List,
         Default::EmptyList,
         "[\"node-3\"]",
         "The names of nodes that should own the backups if possible. It takes precedence over backup.prefer_sites.",
     ),
-    key(
+    define_key(
         "backup.exclude_sites",
         KeyKind::List,
         Default::EmptyList,
         "[\"branch-office\"]",
         "Sites whose nodes never own the backups.",
     ),
-    key(
+    define_key(
         "backup.exclude_nodes",
         KeyKind::List,
         Default::EmptyList,
         "[\"node-1\"]",
         "The names of nodes that never own the backups.",
     ),
-    key(
+    define_key(
         "backup.options",
         KeyKind::List,
         Default::EmptyList,
         "[\"repo1-s3-kms-key-id=alias/shop\"]",
         "Additional options for pgBackRest's configuration file, each as NAME=VALUE. Secrets are not allowed here.",
     ),
-    key(
+    define_key(
         "backup.pgbackrest",
         KeyKind::Path,
         Default::Text("/usr/bin/pgbackrest"),

@@ -1,6 +1,6 @@
 //! The keys of all sections but `[writes]`, `[backup]` and `[restore]`.
 
-use super::{ConfigKey, Default, KeyKind, PORT, key};
+use super::{ConfigKey, Default, KeyKind, PORT, define_key};
 
 const LEVELS: &[&str] = &["off", "error", "warn", "info", "debug", "trace"];
 const RESOLUTIONS: &[&str] = &["last_update_wins", "apply_remote", "keep_local", "error"];
@@ -10,14 +10,14 @@ const NODES_MAX: i64 = 48;
 
 /// In the order of the sample file.
 pub(super) const KEYS: &[ConfigKey] = &[
-    key(
+    define_key(
         "cluster.name",
         KeyKind::Text,
         Default::Required,
         "\"shop\"",
         "The cluster's name, the same on every node: 1 to 32 characters of a-z, 0-9 and '-'.",
     ),
-    key(
+    define_key(
         "cluster.bootstrap_expect",
         KeyKind::Integer {
             min: 1,
@@ -27,7 +27,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "3",
         "How many nodes create the cluster together. More nodes can join later.",
     ),
-    key(
+    define_key(
         "cluster.seeds",
         KeyKind::List,
         Default::EmptyList,
@@ -35,14 +35,14 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "Where to find other nodes. Each entry is an address or a DNS name (SRV, A, AAAA), with \":port\" if the \
          port isn't 7432, or \"exec:/path/to/program\" for a program that prints such entries.",
     ),
-    key(
+    define_key(
         "cluster.token_file",
         KeyKind::Path,
         Default::Unset("the systemd credential pgaa.token, else /etc/pgaa/token"),
         "\"/etc/pgaa/token\"",
         "The file that holds the join token.",
     ),
-    key(
+    define_key(
         "cluster.late_joins_h",
         KeyKind::Integer {
             min: 0,
@@ -54,7 +54,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
          admits only the first `bootstrap_expect` machines, and others need a token from `pgaa-agent token create`. \
          The same on all nodes.",
     ),
-    key(
+    define_key(
         "cluster.max_nodes",
         KeyKind::Integer {
             min: 1,
@@ -65,7 +65,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "The number of nodes for which the agent sizes max_replication_slots, max_wal_senders and \
          max_worker_processes. A change needs `pgaa-agent cluster restart`.",
     ),
-    key(
+    define_key(
         "cluster.replace_after_s",
         KeyKind::Integer {
             min: 0,
@@ -77,7 +77,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
          new machine needs a valid join token: see `late_joins_h`. With 0 only an operator replaces a node. The \
          same on all nodes.",
     ),
-    key(
+    define_key(
         "cluster.founding_wait_s",
         KeyKind::Integer {
             min: 0,
@@ -88,7 +88,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "How long a new, empty cluster waits for a founding member that has stopped answering, in seconds. After \
          that the other members accept writes if they are a majority.",
     ),
-    key(
+    define_key(
         "cluster.conflict_resolution",
         KeyKind::Word(RESOLUTIONS),
         Default::Text("last_update_wins"),
@@ -97,21 +97,21 @@ pub(super) const KEYS: &[ConfigKey] = &[
          with apply_remote the earlier one. With error, replication from the other node stops until you decide. \
          keep_local is an alias of last_update_wins. The same on all nodes.",
     ),
-    key(
+    define_key(
         "cluster.notify",
         KeyKind::Word(&["all", "local"]),
         Default::Unset("\"all\", but \"local\" in a mesh that version 0.1 created"),
         "\"all\"",
         "Whether NOTIFY reaches the listeners on all nodes, or only those on the same node. The same on all nodes.",
     ),
-    key(
+    define_key(
         "node.name",
         KeyKind::Text,
         Default::Unset("the host's name"),
         "\"node-1\"",
         "This node's name in commands and their output: 1 to 32 characters of a-z, 0-9 and '-'.",
     ),
-    key(
+    define_key(
         "node.role",
         KeyKind::Word(&["server", "witness"]),
         Default::Text("server"),
@@ -119,7 +119,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "A server runs PostgreSQL. A witness is an agent without PostgreSQL, usually in a third site: it votes, and \
          stores no rows.",
     ),
-    key(
+    define_key(
         "node.site",
         KeyKind::Text,
         Default::Text(""),
@@ -128,28 +128,28 @@ pub(super) const KEYS: &[ConfigKey] = &[
          a joining node prefers to copy from its own site. durability.sites, backup.prefer_sites and \
          backup.exclude_sites also use it.",
     ),
-    key(
+    define_key(
         "node.replaces",
         KeyKind::Text,
         Default::Text(""),
         "\"db2\"",
         "The name of a dead node that this one replaces: the dead node is removed when this one joins.",
     ),
-    key(
+    define_key(
         "postgres.database",
         KeyKind::Text,
         Default::Required,
         "\"shop\"",
         "The database to replicate; a mesh replicates only one. The agent creates it if it doesn't exist.",
     ),
-    key(
+    define_key(
         "postgres.owner",
         KeyKind::Text,
         Default::Unset("the superuser"),
         "\"shop\"",
         "The role that owns the database if the agent creates it.",
     ),
-    key(
+    define_key(
         "postgres.owner_password_file",
         KeyKind::Path,
         Default::Unset("the systemd credential pgaa.owner-password, else /etc/pgaa/owner-password"),
@@ -157,7 +157,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "The file with the password of postgres.owner, or its SCRAM-SHA-256 verifier. The agent sets the password \
          when the cluster forms. Use ALTER ROLE to change it later.",
     ),
-    key(
+    define_key(
         "postgres.clients",
         KeyKind::List,
         Default::EmptyList,
@@ -165,7 +165,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "The networks from which roles may connect to the database, with TLS and a password. For other kinds of \
          access, see postgres.access_rules.",
     ),
-    key(
+    define_key(
         "postgres.access_rules",
         KeyKind::List,
         Default::EmptyList,
@@ -173,14 +173,14 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "Additional lines for pg_hba.conf. They precede the lines for postgres.clients and the file's own lines, \
          and apply only while the node is ready.",
     ),
-    key(
+    define_key(
         "postgres.excluded_schemas",
         KeyKind::List,
         Default::EmptyList,
         "[\"scratch\"]",
         "Schemas whose tables are never replicated.",
     ),
-    key(
+    define_key(
         "postgres.schema_wait_s",
         KeyKind::Integer {
             min: 0,
@@ -191,7 +191,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "How long a transaction on this node may block another node's schema change, in seconds. The agent then \
          terminates the transaction, because all later changes from that node wait too. 0 means no limit.",
     ),
-    key(
+    define_key(
         "postgres.data_dir",
         KeyKind::Path,
         Default::Unset(
@@ -201,56 +201,56 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "\"/var/lib/postgresql/15/main\"",
         "PostgreSQL's data directory, which contains PG_VERSION.",
     ),
-    key(
+    define_key(
         "postgres.config_dir",
         KeyKind::Path,
         Default::Unset("the matching /etc/postgresql/VERSION/NAME, else the data directory"),
         "\"/etc/postgresql/15/main\"",
         "The directory that contains postgresql.conf and pg_hba.conf.",
     ),
-    key(
+    define_key(
         "postgres.bin_dir",
         KeyKind::Path,
         Default::Unset("/usr/lib/postgresql/VERSION/bin"),
         "\"/usr/lib/postgresql/15/bin\"",
         "The directory that contains initdb and pg_ctl.",
     ),
-    key(
+    define_key(
         "postgres.socket_dir",
         KeyKind::Path,
         Default::Text("/var/run/postgresql"),
         "\"/var/run/postgresql\"",
         "The directory of PostgreSQL's Unix socket.",
     ),
-    key(
+    define_key(
         "postgres.port",
         PORT,
         Default::Unset("the port in postgresql.conf, else 5432"),
         "5432",
         "PostgreSQL's port.",
     ),
-    key(
+    define_key(
         "postgres.superuser",
         KeyKind::Text,
         Default::Text("postgres"),
         "\"postgres\"",
         "The role that the agent uses on the Unix socket.",
     ),
-    key(
+    define_key(
         "postgres.mesh_role",
         KeyKind::Text,
         Default::Text("pgaa_mesh"),
         "\"pgaa_mesh\"",
         "The role that the other nodes' servers log in with. pglogical needs it to be a superuser.",
     ),
-    key(
+    define_key(
         "postgres.restart_command",
         KeyKind::List,
         Default::EmptyList,
         "[\"pg_ctlcluster\", \"15\", \"main\", \"restart\"]",
         "The program that restarts PostgreSQL, and its arguments. If the list is empty, systemd restarts it.",
     ),
-    key(
+    define_key(
         "slots.budget_mb",
         KeyKind::Integer {
             min: 64,
@@ -263,28 +263,28 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "The most WAL that one node's replication slot may retain, in MB. Beyond this budget the agent drops the \
          slot, and that node has to resynchronise.",
     ),
-    key(
+    define_key(
         "slots.reserve_percent",
         KeyKind::Integer { min: 2, max: 50 },
         Default::Integer(10),
         "10",
         "The percentage of the WAL's disk that replication slots must leave free.",
     ),
-    key(
+    define_key(
         "slots.warn_percent",
         KeyKind::Integer { min: 1, max: 100 },
         Default::Integer(50),
         "50",
         "Status warns when a slot retains this percentage of its budget.",
     ),
-    key(
+    define_key(
         "slots.alarm_percent",
         KeyKind::Integer { min: 1, max: 100 },
         Default::Integer(80),
         "80",
         "Status is critical when a slot retains this percentage of its budget.",
     ),
-    key(
+    define_key(
         "slots.give_up_s",
         KeyKind::Integer { min: 0, max: 3_600 },
         Default::Integer(60),
@@ -292,7 +292,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "The agent drops a slot early if it is above slots.alarm_percent and, at the current WAL rate, would exceed \
          its budget within this many seconds.",
     ),
-    key(
+    define_key(
         "slots.backstop_percent",
         KeyKind::Integer { min: 1, max: 95 },
         Default::Integer(95),
@@ -301,42 +301,42 @@ pub(super) const KEYS: &[ConfigKey] = &[
          above the slots' budget and adjusts it to the free space, so that it protects the disk while the agent is \
          stopped.",
     ),
-    key(
+    define_key(
         "network.listen",
         KeyKind::Text,
         Default::Text("0.0.0.0"),
         "\"0.0.0.0\"",
         "The address that gRPC and gossip listen on; \"::\" listens on both IPv6 and IPv4.",
     ),
-    key(
+    define_key(
         "network.advertise",
         KeyKind::Text,
         Default::Unset("the source address of the route to the first peer"),
         "\"10.0.0.11\"",
         "The address that other nodes use for this one.",
     ),
-    key(
+    define_key(
         "network.grpc_port",
         PORT,
         Default::Integer(7432),
         "7432",
         "The TCP port for gRPC between agents.",
     ),
-    key(
+    define_key(
         "network.gossip_port",
         PORT,
         Default::Integer(7432),
         "7432",
         "The UDP port for gossip, by which agents detect failed nodes.",
     ),
-    key(
+    define_key(
         "network.http",
         KeyKind::Text,
         Default::Text("127.0.0.1:7433"),
         "\"127.0.0.1:7433\"",
         "The address and port of the status page, health checks and metrics, or \"off\". It uses no encryption.",
     ),
-    key(
+    define_key(
         "network.http_status",
         KeyKind::Flag,
         Default::False,
@@ -344,7 +344,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "Whether network.http serves the status report at /status, without authentication. The report can contain \
          key values of rows.",
     ),
-    key(
+    define_key(
         "network.probes",
         KeyKind::Text,
         Default::Text("off"),
@@ -352,7 +352,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "The address and port for the health checks of load balancers (/readyz, /home, /livez), or \"off\". It \
          answers only yes or no, and uses no encryption.",
     ),
-    key(
+    define_key(
         "network.names",
         KeyKind::List,
         Default::EmptyList,
@@ -361,7 +361,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
          sslmode=verify-full. The certificate always has the node's name, the host's name and the address that \
          other nodes use.",
     ),
-    key(
+    define_key(
         "network.drain_s",
         KeyKind::Integer { min: 0, max: 300 },
         Default::Integer(5),
@@ -369,14 +369,14 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "How long applications have to move to other nodes before this node leaves the mesh or PostgreSQL stops, in \
          seconds. The node waits only if a load balancer has checked it in the last minute.",
     ),
-    key(
+    define_key(
         "network.profile",
         KeyKind::Word(&["lan", "wan"]),
         Default::Text("lan"),
         "\"lan\"",
         "Selects the timeouts of gossip and failover: lan for one site, or the longer ones of wan for several sites.",
     ),
-    key(
+    define_key(
         "durability.copies",
         KeyKind::Integer {
             min: 1,
@@ -387,7 +387,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "How many nodes, including this one, must have a commit before it returns to the application. With 1, \
          replication is asynchronous.",
     ),
-    key(
+    define_key(
         "durability.confirm",
         KeyKind::Word(&["stored", "applied"]),
         Default::Unset("applied if durability.copies covers all servers, and else stored"),
@@ -395,7 +395,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "When another node confirms a commit: when it is stored on its disk, or when it is also applied and visible \
          there. With applied, commits wait for long statements and locks on that node.",
     ),
-    key(
+    define_key(
         "durability.spool_mb",
         KeyKind::Integer {
             min: 16,
@@ -406,14 +406,14 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "How much of each other node's changes may wait on a node's disk to be applied, in MiB. At that size the other \
          node waits.",
     ),
-    key(
+    define_key(
         "durability.sites",
         KeyKind::Integer { min: 1, max: 2 },
         Default::Integer(1),
         "2",
         "How many sites must have a commit before it returns. 2 implies at least two copies.",
     ),
-    key(
+    define_key(
         "durability.wait_s",
         KeyKind::Integer { min: 1, max: 3_600 },
         Default::Integer(5),
@@ -421,7 +421,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "How long a commit waits for other nodes to confirm it, in seconds. After that, commits return with fewer \
          copies, and status shows copies_missing. See also durability.strict.",
     ),
-    key(
+    define_key(
         "durability.max_lag_s",
         KeyKind::Integer { min: 0, max: 3_600 },
         Default::Unset("3, but 0 in a mesh that version 0.2 or earlier created"),
@@ -429,7 +429,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "The replication lag that a node tries not to exceed, in seconds. It delays its commits while a member \
          applies them too slowly. 0 turns the delays off.",
     ),
-    key(
+    define_key(
         "durability.strict",
         KeyKind::Flag,
         Default::TrueIf("writes.mode", "home"),
@@ -437,7 +437,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "Whether commits keep waiting after durability.wait_s, until enough nodes confirm them. In a mesh with a \
          witness they wait only if you set this explicitly.",
     ),
-    key(
+    define_key(
         "clock.max_error_ms",
         KeyKind::Integer {
             min: 1,
@@ -448,7 +448,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "A clock counts as synchronized while its error bound is at most this, in milliseconds. The bound is the \
          sum of the offset, the root dispersion and half the root delay. NTP over the internet stays below 60.",
     ),
-    key(
+    define_key(
         "clock.max_offset_ms",
         KeyKind::Integer {
             min: 1,
@@ -460,7 +460,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
          before it joins, and status is critical on members. Commit times decide conflicts, so a larger difference \
          lets an older write win more often.",
     ),
-    key(
+    define_key(
         "clock.mode",
         KeyKind::Word(&["warn", "strict"]),
         Default::Text("warn"),
@@ -468,14 +468,14 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "What happens if a member's clock can't be trusted. With warn, status reports it. With strict, the node \
          also fails /readyz and wait --for=ready, so that load balancers avoid it. It replicates in both modes.",
     ),
-    key(
+    define_key(
         "clock.chronyc",
         KeyKind::Path,
         Default::Text("/usr/bin/chronyc"),
         "\"/usr/bin/chronyc\"",
         "The path of chronyc, from which the agent reads the clock's accuracy.",
     ),
-    key(
+    define_key(
         "rows.compare_every_h",
         KeyKind::Integer { min: 0, max: 8_760 },
         Default::Integer(168),
@@ -484,7 +484,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
          with the lowest UUID runs them in the background, at half speed. Regardless of this setting, rows are \
          compared at once after a conflict, or after a delete that may have raced with another change.",
     ),
-    key(
+    define_key(
         "rows.history_days",
         KeyKind::Integer {
             min: 1,
@@ -494,7 +494,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "30",
         "How long conflicts, repairs and decided incidents are kept with their copies of rows, in days.",
     ),
-    key(
+    define_key(
         "security.trust_table_owners",
         KeyKind::Flag,
         Default::False,
@@ -503,7 +503,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
          owner, and refuses those that it can't run safely. If true, any table owner can become superuser on every \
          other node. The same on all nodes.",
     ),
-    key(
+    define_key(
         "security.rotate_keys_d",
         KeyKind::Integer { min: 0, max: 3_650 },
         Default::Integer(90),
@@ -512,7 +512,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
          them off. Join tokens stay valid, and connections stay open. The ready node with the lowest UUID starts \
          the rotation.",
     ),
-    key(
+    define_key(
         "paths.state_dir",
         KeyKind::Path,
         Default::Text("/var/lib/pgaa"),
@@ -520,14 +520,14 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "The directory for the agent's state: its identity, certificates, list of members and votes. Include it in \
          backups of this machine, but never in a machine image.",
     ),
-    key(
+    define_key(
         "paths.run_dir",
         KeyKind::Path,
         Default::Text("/run/pgaa"),
         "\"/run/pgaa\"",
         "The directory for the agent's Unix sockets, agent.sock and read.sock.",
     ),
-    key(
+    define_key(
         "log.level",
         KeyKind::Word(LEVELS),
         Default::Text("info"),

@@ -1,10 +1,10 @@
 //! The keys of `[restore]`.
 
-use super::{ConfigKey, Default, KeyKind, key};
+use super::{ConfigKey, Default, KeyKind, define_key};
 
 /// Every key of the section, in the order of the sample file.
 pub(super) const KEYS: &[ConfigKey] = &[
-    key(
+    define_key(
         "restore.target_time",
         KeyKind::Text,
         Default::Unset("not set, so a new mesh starts empty"),
@@ -13,14 +13,14 @@ pub(super) const KEYS: &[ConfigKey] = &[
          zone, \"latest\", or \"auto\", which is the latest state if there are backups, and else an empty database. \
          A time is restored only once: after another loss the mesh returns with its latest state. Members ignore this setting, and so does a machine that finds a running mesh.",
     ),
-    key(
+    define_key(
         "restore.mesh",
         KeyKind::Text,
         Default::Unset("the only mesh in the repository, or its newest descendant"),
         "\"5d0c1b7e\"",
         "The mesh whose backups are restored: its ID from pgaa-agent backup list, or the first digits of the ID.",
     ),
-    key(
+    define_key(
         "restore.drill",
         KeyKind::Flag,
         Default::False,

@@ -1,10 +1,10 @@
 //! The keys of `[writes]`.
 
-use super::{ConfigKey, Default, KeyKind, key};
+use super::{ConfigKey, Default, KeyKind, define_key};
 
 /// Every key of the section, in the order of the sample file.
 pub(super) const KEYS: &[ConfigKey] = &[
-    key(
+    define_key(
         "writes.mode",
         KeyKind::Word(&["any", "home"]),
         Default::Text("any"),
@@ -12,7 +12,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "Where applications can write: on every node (any), or only on the one node that a majority has elected \
          (home). The same on all nodes.",
     ),
-    key(
+    define_key(
         "writes.home_roles",
         KeyKind::List,
         Default::EmptyList,

@@ -7,14 +7,14 @@ use std::collections::BTreeSet;
 
 /// For the administrator. Where the mesh has no value, that of `files` counts.
 #[must_use]
-pub fn difference(before: &MeshConfig, after: &MeshConfig, files: &Merged) -> Vec<String> {
-    lines([before, after], files, |_, value| value)
+pub fn describe_difference(before: &MeshConfig, after: &MeshConfig, files: &Merged) -> Vec<String> {
+    difference_lines([before, after], files, |_, value| value)
 }
 
 /// For events, which every member of the group `pgaa` can read.
 #[must_use]
 pub fn public_difference(before: &MeshConfig, after: &MeshConfig, files: &Merged) -> Vec<String> {
-    lines([before, after], files, public_value)
+    difference_lines([before, after], files, public_value)
 }
 
 /// Hides a value that may contain a secret. Applications and extensions keep theirs in parameters with a dot.
@@ -29,7 +29,7 @@ pub fn public_value(name: &str, value: String) -> String {
     value
 }
 
-fn lines(
+fn difference_lines(
     [before, after]: [&MeshConfig; 2],
     files: &Merged,
     show: fn(&str, String) -> String,
@@ -102,7 +102,7 @@ mod tests {
         ];
         assert_eq!(public_difference(&before, &after, &files), expected);
         assert_eq!(
-            difference(&before, &after, &files)[7],
+            describe_difference(&before, &after, &files)[7],
             "+ parameters.app.jwt = 7"
         );
         assert!(!format!("{after:?}").contains("hunter2"));

@@ -3,7 +3,7 @@
 use crate::config::fragment::{self, SettingValue, find_key, parameter_name};
 use crate::config::keys::{self, ConfigKey, KeyKind, PARAMETERS};
 use crate::config::problem::{ConfigError, ConfigProblem, SettingOrigin};
-use crate::config::show::{toml, toml_key};
+use crate::config::show::{to_toml, toml_key};
 use crate::config::sources::Merged;
 use pgaa_core::mesh_config::{MeshConfig, MeshFile, SecretText};
 use serde::{Deserialize, Serialize};
@@ -34,7 +34,7 @@ pub enum Edit {
 /// The full name of a setting that all nodes can get.
 pub fn parse_name(typed: &str) -> Result<String, String> {
     let name = full_name(typed)?;
-    match keys::find(&name).is_none_or(ConfigKey::is_mesh_wide) {
+    match keys::find_key(&name).is_none_or(ConfigKey::is_mesh_wide) {
         true => Ok(name),
         false => Err(format!(
             "{name} belongs to one node: set it in that node's /etc/pgaa/agent.toml, then systemctl reload pgaa-agent"
@@ -52,8 +52,9 @@ fn full_name(typed: &str) -> Result<String, String> {
         return Ok(name);
     }
     // PostgreSQL accepts any name with a dot, so it would not notice a misspelt key.
-    let is_meant =
-        |(section, _): (&str, &str)| keys::similar(section, keys::sections().into_iter()).is_some();
+    let is_meant = |(section, _): (&str, &str)| {
+        keys::most_similar(section, keys::section_names().into_iter()).is_some()
+    };
     match name.split_once('.').is_some_and(is_meant) {
         true => Err(format!(
             "{name}: {}",
@@ -63,15 +64,15 @@ fn full_name(typed: &str) -> Result<String, String> {
     }
 }
 
-fn split(assignment: &str) -> Result<(&str, &str), String> {
+fn split_assignment(assignment: &str) -> Result<(&str, &str), String> {
     assignment.split_once('=').ok_or(format!(
         "{assignment:?} is not NAME=VALUE, like work_mem=16MB"
     ))
 }
 
 fn value_of(name: &str, text: &str) -> Result<SettingValue, String> {
-    let value = match keys::find(name) {
-        Some(key) if key.kind == KeyKind::List => list(name, text).map(SettingValue::List),
+    let value = match keys::find_key(name) {
+        Some(key) if key.kind == KeyKind::List => parse_list(name, text).map(SettingValue::List),
         Some(key) => fragment::from_text(key.kind, text),
         None => Ok(SettingValue::Text(text.to_owned())),
     };
@@ -80,24 +81,24 @@ fn value_of(name: &str, text: &str) -> Result<SettingValue, String> {
 
 /// Reads `NAME=VALUE`, `NAME+=VALUE` or `NAME-=VALUE`, and the file that it may name.
 pub fn parse_assignment(assignment: &str) -> Result<Edit, String> {
-    let (typed, text) = split(assignment)?;
+    let (typed, text) = split_assignment(assignment)?;
     let name = parse_name(typed.trim_end_matches(['+', '-']))?;
-    let key = keys::find(&name);
+    let key = keys::find_key(&name);
     let is_list = key.map_or(name.ends_with("_libraries"), |it| it.kind == KeyKind::List);
     match typed.chars().last() {
-        Some('+') if is_list => Ok(Edit::Append(name.clone(), list(&name, text)?)),
-        Some('-') if is_list => Ok(Edit::Remove(name.clone(), list(&name, text)?)),
+        Some('+') if is_list => Ok(Edit::Append(name.clone(), parse_list(&name, text)?)),
+        Some('-') if is_list => Ok(Edit::Remove(name.clone(), parse_list(&name, text)?)),
         Some(sign @ ('+' | '-')) => Err(format!("{name} is not a list: use = instead of {sign}=")),
         _ if key.is_some_and(ConfigKey::names_file) => file_edit(&name, Path::new(text)),
-        _ => Ok(Edit::Set(name.clone(), toml(&value_of(&name, text)?))),
+        _ => Ok(Edit::Set(name.clone(), to_toml(&value_of(&name, text)?))),
     }
 }
 
 /// Writes `NAME=VALUE` into a node's configuration file.
-pub fn assign(file: &mut DocumentMut, assignment: &str) -> Result<(), String> {
-    let (typed, text) = split(assignment)?;
+pub fn assign_in_file(file: &mut DocumentMut, assignment: &str) -> Result<(), String> {
+    let (typed, text) = split_assignment(assignment)?;
     let name = full_name(typed)?;
-    let value: toml_edit::Value = toml(&value_of(&name, text)?)
+    let value: toml_edit::Value = to_toml(&value_of(&name, text)?)
         .parse()
         .map_err(|error| format!("{name}: {error}"))?;
     let (section, leaf) = name.split_once('.').unwrap_or_default();
@@ -106,9 +107,9 @@ pub fn assign(file: &mut DocumentMut, assignment: &str) -> Result<(), String> {
 }
 
 /// A TOML array, or items with commas between them. An access rule or an option may contain commas itself.
-fn list(name: &str, text: &str) -> Result<Vec<String>, String> {
+fn parse_list(name: &str, text: &str) -> Result<Vec<String>, String> {
     if text.starts_with('[') {
-        return strings(text).ok_or(format!("{text} is not a list like [\"a\", \"b\"]"));
+        return parse_strings(text).ok_or(format!("{text} is not a list like [\"a\", \"b\"]"));
     }
     let is_single = ["postgres.access_rules", "backup.options"].contains(&name);
     let items = text.split(|c| c == ',' && !is_single).map(str::trim);
@@ -118,7 +119,7 @@ fn list(name: &str, text: &str) -> Result<Vec<String>, String> {
         .collect())
 }
 
-fn strings(array: &str) -> Option<Vec<String>> {
+fn parse_strings(array: &str) -> Option<Vec<String>> {
     let value: toml_edit::Value = array.parse().ok()?;
     value
         .as_array()?
@@ -158,7 +159,7 @@ pub fn apply_edits(
             Edit::Append(name, items) | Edit::Remove(name, items) => {
                 let merged = files.with_mesh(&next, &mut Vec::new());
                 let value = edited_list(name, &merged, items, matches!(edit, Edit::Remove(..)))?;
-                next.values.insert(name.clone(), toml(&value));
+                next.values.insert(name.clone(), to_toml(&value));
             }
             Edit::File(name, content)
                 if next
@@ -192,7 +193,7 @@ fn edited_list(
         parameter.and_then(|name| merged.parameters().get(name)),
         merged.value(name),
     ) {
-        (Some(parameter), _) => list(name, &parameter.value).unwrap_or_default(),
+        (Some(parameter), _) => parse_list(name, &parameter.value).unwrap_or_default(),
         (None, Some(SettingValue::List(all))) => all,
         (None, _) => Vec::new(),
     };
@@ -213,7 +214,7 @@ fn edited_list(
 
 /// The mesh's settings as a file to edit.
 #[must_use]
-pub fn document(mesh: &MeshConfig) -> String {
+pub fn editable_document(mesh: &MeshConfig) -> String {
     let mut sections: BTreeMap<&str, String> = [(PARAMETERS, String::new())].into();
     for name in mesh.names() {
         let (section, leaf) = name.split_once('.').unwrap_or(("", name));
@@ -233,7 +234,7 @@ pub fn document(mesh: &MeshConfig) -> String {
     text
 }
 
-/// What `edited`, the file at `path`, changes in the [`document`] `original`.
+/// What `edited`, the file at `path`, changes in the [`editable_document`] `original`.
 pub fn edits_of_document(
     path: &Path,
     original: &str,
@@ -250,11 +251,11 @@ pub fn edits_of_document(
         if before.get(&name).is_some_and(|(old, _)| *old == value) {
             continue;
         }
-        let edit = parse_name(&name).and_then(|name| match (keys::find(&name), &value) {
+        let edit = parse_name(&name).and_then(|name| match (keys::find_key(&name), &value) {
             (Some(key), SettingValue::Text(file)) if key.names_file() => {
                 file_edit(&name, Path::new(file))
             }
-            _ => Ok(Edit::Set(name, toml(&value))),
+            _ => Ok(Edit::Set(name, to_toml(&value))),
         });
         match edit {
             Ok(edit) => edits.push(edit),
@@ -328,7 +329,7 @@ mod tests {
         ];
         let initial = MeshConfig::default();
         assert_eq!(
-            super::super::difference(&initial, &edited(&initial, &typed), &files()),
+            super::super::describe_difference(&initial, &edited(&initial, &typed), &files()),
             expected
         );
     }
@@ -360,7 +361,7 @@ mod tests {
         let content = SecretText("hunter2".to_owned());
         mesh.files
             .insert("backup.key_file".to_owned(), MeshFile { since: 1, content });
-        let (path, original) = (Path::new("mesh.toml"), document(&mesh));
+        let (path, original) = (Path::new("mesh.toml"), editable_document(&mesh));
         assert!(!original.contains("hunter2"));
         assert_eq!(
             edits_of_document(path, &original, &original),

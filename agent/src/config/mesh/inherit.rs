@@ -31,7 +31,7 @@ pub fn for_restore(mesh: &MeshConfig) -> MeshConfig {
 
 /// The settings of a mesh that this machine founds from a backup, and a sentence for each one that changes.
 #[must_use]
-pub fn inherit(stored: &MeshConfig, machine: &Loaded) -> (MeshConfig, Vec<String>) {
+pub fn inherit_settings(stored: &MeshConfig, machine: &Loaded) -> (MeshConfig, Vec<String>) {
     let (mut config, mut changes) = (stored.clone(), Vec::new());
     config.values.retain(|name, old| {
         let Some(new) = machine.files.stated(name) else {

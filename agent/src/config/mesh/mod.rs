@@ -7,17 +7,18 @@ mod edit;
 mod inherit;
 mod stored;
 
-pub use difference::{difference, public_difference, public_value};
+pub use difference::{describe_difference, public_difference, public_value};
 pub use edit::{
-    Edit, apply_edits, assign, document, edits_of_document, parse_assignment, parse_name,
+    Edit, apply_edits, assign_in_file, editable_document, edits_of_document, parse_assignment,
+    parse_name,
 };
-pub use inherit::{for_restore, inherit};
-pub use stored::{DIRECTORY, read, store, store_files};
+pub use inherit::{for_restore, inherit_settings};
+pub use stored::{DIRECTORY, read_applied, store_applied, store_files};
 
 use super::fragment::{Fragment, SettingValue, parameter_name};
 use super::keys::{self, ConfigKey};
 use super::problem::{ConfigProblem, SettingOrigin};
-use super::show::toml;
+use super::show::to_toml;
 use super::sources::Merged;
 use pgaa_core::mesh_config::MeshConfig;
 use std::path::Path;
@@ -27,10 +28,10 @@ impl Merged {
     /// The value that somebody has given to a key or a parameter, as TOML.
     fn stated(&self, name: &str) -> Option<String> {
         match parameter_name(name) {
-            Some(name) => Some(toml(&SettingValue::Text(
+            Some(name) => Some(to_toml(&SettingValue::Text(
                 self.parameters().get(name)?.value.clone(),
             ))),
-            None => self.set(name).map(toml),
+            None => self.set(name).map(to_toml),
         }
     }
 
@@ -61,7 +62,7 @@ impl Merged {
         let is_witness = self.is("node.role", "witness");
         let mut fragment = Fragment::default();
         for (name, value) in values.chain(files) {
-            let key = keys::find(name);
+            let key = keys::find_key(name);
             let fits = |key: &ConfigKey| {
                 key.is_mesh_wide() && key.names_file() == mesh.files.contains_key(name)
             };

@@ -19,7 +19,7 @@ pub(super) fn file_path(state_dir: &Path, name: &str, file: &MeshFile) -> PathBu
 }
 
 /// Reads it; a node that has applied none has the initial one.
-pub fn read(state_dir: &Path) -> Result<MeshConfig, DurableError> {
+pub fn read_applied(state_dir: &Path) -> Result<MeshConfig, DurableError> {
     Ok(durable::read_json(&state_dir.join(DIRECTORY).join(SETTINGS))?.unwrap_or_default())
 }
 
@@ -29,7 +29,7 @@ pub fn store_files(state_dir: &Path, mesh: &MeshConfig) -> Result<Vec<PathBuf>, 
     for (name, file) in mesh
         .files
         .iter()
-        .filter(|(name, _)| keys::find(name).is_some())
+        .filter(|(name, _)| keys::find_key(name).is_some())
     {
         let (path, content) = (file_path(state_dir, name, file), file.content.0.as_bytes());
         if durable::read(&path)?.as_deref() != Some(content) {
@@ -42,7 +42,7 @@ pub fn store_files(state_dir: &Path, mesh: &MeshConfig) -> Result<Vec<PathBuf>, 
 }
 
 /// Makes a version the applied one, and removes the files of others. Pass phrases stay: only they open earlier repositories.
-pub fn store(state_dir: &Path, mesh: &MeshConfig) -> Result<(), DurableError> {
+pub fn store_applied(state_dir: &Path, mesh: &MeshConfig) -> Result<(), DurableError> {
     let directory = state_dir.join(DIRECTORY);
     let mut kept = store_files(state_dir, mesh)?;
     kept.push(directory.join(SETTINGS));

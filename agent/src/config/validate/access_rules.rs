@@ -39,27 +39,27 @@ impl Check<'_> {
     pub(super) fn access_rules(&mut self) -> Vec<String> {
         let rules = self.list(KEY);
         for rule in &rules {
-            if let Err(why) = check(rule) {
+            if let Err(why) = check_rule(rule) {
                 let example = "hostssl shop reports 10.0.2.0/24 scram-sha-256";
-                self.problem(KEY, format!("{rule:?}: {why}; a rule is like {example:?}"));
+                self.add_problem(KEY, format!("{rule:?}: {why}; a rule is like {example:?}"));
             }
         }
         rules
     }
 }
 
-fn check(rule: &str) -> Result<(), String> {
-    let fields = fields(rule)?;
+fn check_rule(rule: &str) -> Result<(), String> {
+    let fields = split_fields(rule)?;
     let mut fields = fields.into_iter();
     let mut next = |what: &str| fields.next().ok_or(format!("it has no {what}"));
     let kind = next("type")?;
     if !TYPES.contains(&kind) {
         return Err(format!("its type must be one of {}", TYPES.join(", ")));
     }
-    names(next("database")?)?;
-    names(next("role")?)?;
+    check_names(next("database")?)?;
+    check_names(next("role")?)?;
     if kind != "local" {
-        address(next("address")?)?;
+        check_address(next("address")?)?;
     }
     let method = next("method")?;
     let Some((_, known)) = METHODS.iter().find(|(name, _)| *name == method) else {
@@ -72,7 +72,7 @@ fn check(rule: &str) -> Result<(), String> {
     let mut given = Vec::new();
     for option in fields {
         let name = option.split_once('=').map(|(name, _)| name);
-        let is_list = unquoted(option).contains(',');
+        let is_list = unquoted_part(option).contains(',');
         let name = name.filter(|name| known.contains(name) && !is_list);
         given.push(name.ok_or(format!("{option} is not supported here"))?);
     }
@@ -84,9 +84,11 @@ fn check(rule: &str) -> Result<(), String> {
 }
 
 /// Splits at spaces outside double quotes.
-fn fields(rule: &str) -> Result<Vec<&str>, String> {
+fn split_fields(rule: &str) -> Result<Vec<&str>, String> {
     let is_odd = rule.contains(|c: char| c == '\\' || c.is_control() && c != '\t');
-    if is_odd || !rule.matches('"').count().is_multiple_of(2) || unquoted(rule).contains(['#', '@'])
+    if is_odd
+        || !rule.matches('"').count().is_multiple_of(2)
+        || unquoted_part(rule).contains(['#', '@'])
     {
         return Err(
             "it must be one line, without a comment, an open quote or a file's name".to_owned(),
@@ -104,11 +106,11 @@ fn fields(rule: &str) -> Result<Vec<&str>, String> {
 }
 
 /// What is outside double quotes.
-fn unquoted(text: &str) -> String {
+fn unquoted_part(text: &str) -> String {
     text.split('"').step_by(2).collect()
 }
 
-fn names(list: &str) -> Result<(), String> {
+fn check_names(list: &str) -> Result<(), String> {
     let is_wrong = |name: &str| {
         let name = name.trim_matches('"');
         name.is_empty() || name.starts_with('/') || name.len() > 64
@@ -121,7 +123,7 @@ fn names(list: &str) -> Result<(), String> {
     }
 }
 
-fn address(text: &str) -> Result<(), String> {
+fn check_address(text: &str) -> Result<(), String> {
     let fits = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     let last_label = text.rsplit('.').next().unwrap_or(text);
     let is_name = text.len() < 254
@@ -138,7 +140,7 @@ fn address(text: &str) -> Result<(), String> {
 
 #[cfg(test)]
 mod tests {
-    use super::check;
+    use super::check_rule;
 
     #[test]
     fn only_rules_that_every_server_accepts_pass() {
@@ -149,7 +151,7 @@ mod tests {
             "host all all ::/0 reject",
             "hostssl all all all ldap ldapserver=ldap.example ldapprefix=\"cn=\" ldapsuffix=\", dc=example\"",
         ] {
-            assert_eq!(check(good), Ok(()), "{good}");
+            assert_eq!(check_rule(good), Ok(()), "{good}");
         }
         for bad in [
             "",
@@ -171,7 +173,7 @@ mod tests {
             "local all all peer map=a,b",
             "include other.conf",
         ] {
-            assert!(check(bad).is_err(), "{bad}");
+            assert!(check_rule(bad).is_err(), "{bad}");
         }
     }
 }

@@ -105,25 +105,25 @@ impl Check<'_> {
                 .map(|at| Target::Time(at.as_microsecond())),
         });
         if let (Some(text), None) = (&time, target) {
-            self.problem(
+            self.add_problem(
                 key,
                 format!(
                     "{text:?} is not a time with a zone: write \"2026-11-21T20:10:00Z\", \"latest\" or \"auto\""
                 ),
             );
         } else if time.is_none() && (mesh.is_some() || is_drill) {
-            self.problem(
+            self.add_problem(
                 key,
                 "must be set with the other keys of [restore]: a time, or \"latest\"",
             );
         } else if time.is_some() && self.text("backup.repository").as_deref() == Some("off") {
-            self.problem(key, "needs a repository: set backup.repository");
+            self.add_problem(key, "needs a repository: set backup.repository");
         }
         let is_id = |text: &str| {
             !text.is_empty() && text.chars().all(|c| c.is_ascii_hexdigit() || c == '-')
         };
         if mesh.as_deref().is_some_and(|text| !is_id(text)) {
-            self.problem(
+            self.add_problem(
                 "restore.mesh",
                 "must be a mesh's ID or its first digits: pgaa-agent backup list shows them",
             );
@@ -156,9 +156,9 @@ impl Check<'_> {
     fn required_text(&mut self, key: &str, kind: &str, what: &str) -> String {
         let text = self.text(key).unwrap_or_default();
         if text.is_empty() {
-            self.problem(key, format!("must be set for {kind}: {what}"));
+            self.add_problem(key, format!("must be set for {kind}: {what}"));
         } else if text.chars().any(char::is_control) {
-            self.problem(key, format!("{text:?} must not contain control characters"));
+            self.add_problem(key, format!("{text:?} must not contain control characters"));
         }
         text
     }
@@ -169,7 +169,7 @@ impl Check<'_> {
         let word = self.text("backup.key_type").unwrap_or(first.to_owned());
         if !among.contains(&word.as_str()) {
             let text = format!("must be one of {} for {kind}", among.join(", "));
-            self.problem("backup.key_type", text);
+            self.add_problem("backup.key_type", text);
         }
         word
     }
@@ -219,13 +219,13 @@ impl Check<'_> {
     fn repository_path(&mut self, repository: Option<&Repository>) -> PathBuf {
         if let Some(path) = self.path("backup.path") {
             if path.to_string_lossy().chars().any(char::is_control) {
-                self.problem("backup.path", "must not contain control characters");
+                self.add_problem("backup.path", "must not contain control characters");
             }
             return path;
         }
         if repository == Some(&Repository::Posix) {
             let text = "must be set for posix: a directory that all nodes share";
-            self.problem("backup.path", text);
+            self.add_problem("backup.path", text);
         }
         PathBuf::from("/pgaa").join(self.text("cluster.name").unwrap_or_default())
     }
@@ -243,7 +243,7 @@ impl Check<'_> {
                     "{text:?} is not a schedule: {error}; write minute, hour, day of the month, month, day of the \
                      week, like \"0 1 * * 0\", or \"off\""
                 );
-                self.problem(key, text);
+                self.add_problem(key, text);
                 None
             }
         }
@@ -254,7 +254,7 @@ impl Check<'_> {
         for text in self.list("backup.options") {
             match parse_option(&text) {
                 Ok(option) => options.push(option),
-                Err(why) => self.problem("backup.options", why),
+                Err(why) => self.add_problem("backup.options", why),
             }
         }
         options

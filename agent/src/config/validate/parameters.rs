@@ -53,7 +53,7 @@ impl Check<'_> {
     pub(super) fn parameters(&mut self) -> Parameters {
         let mut parameters = Parameters::new();
         for (name, parameter) in self.merged.parameters() {
-            match check(name, &parameter.value) {
+            match check_parameter(name, &parameter.value) {
                 Ok(()) => drop(parameters.insert(name.clone(), parameter.value.clone())),
                 Err(text) => {
                     let key = format!("{PARAMETERS}.{name}");
@@ -66,7 +66,7 @@ impl Check<'_> {
     }
 }
 
-fn check(name: &str, value: &str) -> Result<(), String> {
+fn check_parameter(name: &str, value: &str) -> Result<(), String> {
     let is_word = |word: &str| {
         word.starts_with(|c: char| c.is_ascii_lowercase() || c == '_')
             && word.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')

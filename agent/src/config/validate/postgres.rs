@@ -13,21 +13,21 @@ impl Check<'_> {
         let located = self.locate();
         for key in ["postgres.superuser", "postgres.mesh_role", "postgres.owner"] {
             if let Some(role) = self.text(key) {
-                self.identifier(key, &role);
+                self.check_identifier(key, &role);
             }
         }
         let superuser = self.text("postgres.superuser").unwrap_or_default();
         let mesh_role = self.text("postgres.mesh_role").unwrap_or_default();
         if superuser == mesh_role {
             let text = "must not be postgres.superuser: removing a node terminates the mesh role's sessions";
-            self.problem("postgres.mesh_role", text);
+            self.add_problem("postgres.mesh_role", text);
         }
         for schema in self.list("postgres.excluded_schemas") {
-            self.identifier("postgres.excluded_schemas", &schema);
+            self.check_identifier("postgres.excluded_schemas", &schema);
         }
         let restart_command = self.list("postgres.restart_command");
         if restart_command.first().is_some_and(String::is_empty) {
-            self.problem("postgres.restart_command", "the program's name is empty");
+            self.add_problem("postgres.restart_command", "the program's name is empty");
         }
         PostgresSettings {
             data_dir: located.data_dir,
@@ -55,14 +55,14 @@ impl Check<'_> {
         for network in networks.iter().filter(|network| !is_network(network)) {
             let text =
                 format!("{network:?} is not a network; write \"10.0.1.0/24\" or \"10.0.1.7/32\"");
-            self.problem("postgres.clients", text);
+            self.add_problem("postgres.clients", text);
         }
         networks
     }
 
     fn locate(&mut self) -> Located {
         let root = self.surroundings.root.as_path();
-        let clusters = debian::clusters(root);
+        let clusters = debian::list_clusters(root);
         let data_dir = self.path("postgres.data_dir");
         let config_dir = self.path("postgres.config_dir");
         let named = |cluster: &&DebianCluster| match (&data_dir, &config_dir) {
@@ -77,9 +77,10 @@ impl Check<'_> {
                 .map(|c| c.data_dir.display().to_string())
                 .collect();
             let text = format!("must be set: this machine has {}", dirs.join(" and "));
-            self.problem("postgres.data_dir", text);
+            self.add_problem("postgres.data_dir", text);
         }
-        let located = debian::locate(root, candidates.first().copied(), data_dir, config_dir);
+        let located =
+            debian::locate_cluster(root, candidates.first().copied(), data_dir, config_dir);
         let port = self
             .merged
             .set("postgres.port")
@@ -91,15 +92,15 @@ impl Check<'_> {
         }
     }
 
-    pub(super) fn identifier(&mut self, key: &str, text: &str) {
-        let told = self.merged.set(key).is_none();
-        if told {
+    pub(super) fn check_identifier(&mut self, key: &str, text: &str) {
+        let reported = self.merged.set(key).is_none();
+        if reported {
             return; // A default, or a required key that was told of.
         }
         if text.is_empty() || text.chars().any(char::is_control) {
-            self.problem(key, format!("{text:?} can't be a name in PostgreSQL"));
+            self.add_problem(key, format!("{text:?} can't be a name in PostgreSQL"));
         } else if text.len() > IDENTIFIER_BYTES_MAX {
-            self.problem(
+            self.add_problem(
                 key,
                 format!("is longer than {IDENTIFIER_BYTES_MAX} bytes: {text:?}"),
             );

@@ -283,7 +283,7 @@ fn found_cluster(node: &ClusterContext, decree: Decree) -> anyhow::Result<()> {
     );
     // A restored mesh inherits settings.
     let roster = Roster {
-        config: crate::config::mesh::read(directory)?,
+        config: crate::config::mesh::read_applied(directory)?,
         ..Roster::founded(decree)
     };
     // The stage first: a roster without a stage would look like a member that is ready.

@@ -134,7 +134,7 @@ async fn await_source(
             FirstBoot::StartEmpty => formation.set_restore(None),
             FirstBoot::Wait { archived_at, until } => {
                 let [archived_at, until] =
-                    [archived_at, until].map(|it| words::time(it, &TimeZone::system()));
+                    [archived_at, until].map(|it| words::format_time(it, &TimeZone::system()));
                 formation.set_restore(Some(RestoreProgress::Waiting(format!(
                 "a mesh has archived to the repository at {archived_at}, and may still be running. If it stays silent, \
                      a new one forms at {until}; to join it, correct cluster.seeds"
@@ -165,7 +165,7 @@ async fn read_repository(
     let now = node.clocks.wall();
     let contents = program_of(&node.settings)?.contents().await?;
     // A clock that is ahead would make a running mesh look lost.
-    let is_synchronised = kernel::ask().is_ok_and(|it| it.follows);
+    let is_synchronised = kernel::query_status().is_ok_and(|it| it.follows);
     let observed = silence.observe(&contents, node.clocks.mono());
     let assumed = observed.filter(|_| !is_synchronised).unwrap_or(now);
     let mut decision = node

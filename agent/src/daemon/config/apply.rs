@@ -60,8 +60,8 @@ impl Follower {
         let new =
             |wanted: &MeshConfig| (!is_written || *wanted != loaded.mesh).then(|| wanted.clone());
         let wanted = node.cluster.with_roster(|roster| new(&roster.config));
-        let wanted =
-            wanted.unwrap_or_else(|| new(&mesh::read(&node.settings.paths.state_dir).ok()?))?;
+        let wanted = wanted
+            .unwrap_or_else(|| new(&mesh::read_applied(&node.settings.paths.state_dir).ok()?))?;
         let has_rested = self
             .tried_at
             .is_none_or(|at| node.clocks.mono().since(at) >= RETRY);
@@ -178,9 +178,9 @@ async fn await_turn(node: &Arc<ConfigContext>, version: u64) {
 
 async fn write_version(node: &AgentState, next: Loaded) -> anyhow::Result<()> {
     let (state_dir, next) = (&node.settings.paths.state_dir, Arc::new(next));
-    let before = mesh::read(state_dir).unwrap_or_default();
+    let before = mesh::read_applied(state_dir).unwrap_or_default();
     if before != next.mesh {
-        mesh::store(state_dir, &next.mesh)?;
+        mesh::store_applied(state_dir, &next.mesh)?;
         let lines = mesh::public_difference(&before, &next.mesh, &next.files).join("; ");
         let text = format!(
             "version {} of the mesh's settings applies: {lines}",

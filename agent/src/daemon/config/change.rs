@@ -2,7 +2,7 @@
 
 use super::request_all;
 use crate::config::Settings;
-use crate::config::mesh::{Edit, apply_edits, difference};
+use crate::config::mesh::{Edit, apply_edits, describe_difference};
 use crate::control::ActOutcome;
 use crate::daemon::cluster::membership;
 use crate::daemon::state::context::ConfigContext;
@@ -46,7 +46,7 @@ pub(super) async fn apply_change(
             "the mesh's settings can't have more than {} KiB",
             BYTES_MAX / 1024
         );
-        let mut difference = difference(&roster.config, &next, &loaded.files).join("\n");
+        let mut difference = describe_difference(&roster.config, &next, &loaded.files).join("\n");
         if difference.is_empty() && is_newest(node, &roster).await {
             return Ok(ActOutcome::done(
                 "the mesh's settings already have these values",

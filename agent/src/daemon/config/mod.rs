@@ -63,7 +63,7 @@ pub async fn perform_act(node: &Arc<ConfigContext>, act: ConfigAct) -> anyhow::R
         ConfigAct::Document => {
             let document = node
                 .cluster
-                .with_roster(|roster| mesh::document(&roster.config));
+                .with_roster(|roster| mesh::editable_document(&roster.config));
             Ok(ActOutcome::done(document.context(change::NO_CLUSTER)?))
         }
         ConfigAct::Change { edits, dry_run } => change::apply_change(node, &edits, dry_run).await,

@@ -42,7 +42,7 @@ pub struct Drained(Arc<FailoverContext>);
 impl Drop for Drained {
     fn drop(&mut self) {
         self.0.failover.set_draining(None);
-        self.0.failover.balancers.tell(ProbeAnswer::Now);
+        self.0.failover.balancers.set_answer(ProbeAnswer::Now);
         self.0.cluster.changed.notify_one();
     }
 }
@@ -59,10 +59,10 @@ pub async fn drain_node(node: &Arc<FailoverContext>, reason: &'static str) -> Dr
     let asked = node
         .failover
         .balancers
-        .asked_within(PROBED_WITHIN, node.clocks.mono());
+        .probed_within(PROBED_WITHIN, node.clocks.mono());
     let waits = asked && !time_limit.is_zero();
     if waits && node.home_lease.view().0.home == Some(node.id()) {
-        node.failover.balancers.tell(ProbeAnswer::Avoid);
+        node.failover.balancers.set_answer(ProbeAnswer::Avoid);
         let _ = timeout(
             (time_limit / 2).min(REFUSAL_SEEN + POOLED_AGE_MAX),
             await_poolers(node),
@@ -70,7 +70,9 @@ pub async fn drain_node(node: &Arc<FailoverContext>, reason: &'static str) -> Dr
         .await;
     } else if waits {
         let before = Arc::clone(&node.status());
-        node.failover.balancers.tell(ProbeAnswer::Before(before));
+        node.failover
+            .balancers
+            .set_answer(ProbeAnswer::Before(before));
     }
     node.failover.set_draining(Some(reason));
     node.cluster.changed.notify_one();
@@ -90,7 +92,7 @@ pub async fn drain_node(node: &Arc<FailoverContext>, reason: &'static str) -> Dr
             node.record_event(EventKind::TransactionsCut, text);
         }
     }
-    node.failover.balancers.tell(ProbeAnswer::Avoid);
+    node.failover.balancers.set_answer(ProbeAnswer::Avoid);
     drained
 }
 
@@ -120,7 +122,7 @@ async fn move_away(node: &Arc<FailoverContext>, time_limit: Duration) -> u64 {
     // There may be nobody who can be the home.
     let _ = timeout(time_limit / 4, status.wait_for(moved)).await;
     sleep(HOME_SEEN.min(time_limit / 4)).await;
-    node.failover.balancers.tell(ProbeAnswer::Avoid);
+    node.failover.balancers.set_answer(ProbeAnswer::Avoid);
     sleep((time_limit / 2).saturating_sub(passed())).await;
     loop {
         let left = match node.postgres.instance.end_idle_sessions().await {

@@ -76,7 +76,7 @@ pub async fn run_checkup(node: &HealthContext) -> anyhow::Result<ActOutcome> {
     });
     if node.settings.paths.is_container() {
         for line in &mut checkup.checks {
-            line.command = remedies::translate(&line.command);
+            line.command = remedies::translate_for_container(&line.command);
         }
     }
     Ok(ActOutcome::done("").with_json(serde_json::to_value(checkup)?))

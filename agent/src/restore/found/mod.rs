@@ -346,8 +346,9 @@ impl MeshRestore {
         if let Some(scratch) = Scratch::open(&self.paths.restored())? {
             // A node that has settings of the old mesh has newer ones, and those of the repository.
             let inherits = self.progress_record.role == Role::NewMachine
-                || mesh::read(&self.paths.state)?.is_initial();
-            let inherited = inherits.then(|| mesh::inherit(&self.progress_record.config, loaded));
+                || mesh::read_applied(&self.paths.state)?.is_initial();
+            let inherited =
+                inherits.then(|| mesh::inherit_settings(&self.progress_record.config, loaded));
             let (manifest, (config, changes)) = (scratch.manifest(), inherited.unwrap_or_default());
             RestoreRecord::update(&self.paths.state, |record| {
                 record.system_identifier = manifest.stanza.parts().map(|(_, system)| system);
@@ -355,7 +356,7 @@ impl MeshRestore {
                 record.summary = self.summary(manifest, changes);
             })?;
             if !config.is_initial() {
-                mesh::store(&self.paths.state, &config)?;
+                mesh::store_applied(&self.paths.state, &config)?;
             }
             self.paths.install_restored()?;
         }

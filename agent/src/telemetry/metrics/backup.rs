@@ -1,7 +1,7 @@
 //! What is measured of the backups. Every node tells what it sees of the repository; who owns the
 //! backups tells of its WAL.
 
-use super::{Labels, Scrape, flag, labels};
+use super::{Labels, Scrape, flag_value, to_labels};
 use pgaa_core::status::{BackupReport, StatusReport};
 use pgaa_core::time::Wall;
 
@@ -21,7 +21,7 @@ pub(super) fn backup_metrics(text: &mut Scrape, report: &StatusReport) {
     text.plain(
         "backup_unproven",
         "Has the newest verification of a backup failed?",
-        flag(failed),
+        flag_value(failed),
     );
 }
 
@@ -30,7 +30,12 @@ fn owner_metrics(text: &mut Scrape, report: &StatusReport, backup: &BackupReport
     let owners: Vec<(Labels, f64)> = backup
         .owners
         .iter()
-        .map(|owner| (labels(&[("member", &owner.name)]), flag(owner.reachable)))
+        .map(|owner| {
+            (
+                to_labels(&[("member", &owner.name)]),
+                flag_value(owner.reachable),
+            )
+        })
         .collect();
     text.metric(
         "backup_owner",
@@ -41,13 +46,13 @@ fn owner_metrics(text: &mut Scrape, report: &StatusReport, backup: &BackupReport
     text.plain(
         "backup_owned_here",
         "Does this node own the backups?",
-        flag(owns),
+        flag_value(owns),
     );
     let troubled = backup.owners.iter().any(|owner| !owner.problem.is_empty());
     text.plain(
         "backup_problem",
         "Is something wrong with archiving or taking backups?",
-        flag(troubled),
+        flag_value(troubled),
     );
     let waiting = "WAL of this node that waits for the repository.";
     text.plain("backup_waiting_bytes", waiting, backup.waiting_bytes as f64);
@@ -56,7 +61,7 @@ fn owner_metrics(text: &mut Scrape, report: &StatusReport, backup: &BackupReport
         text.plain("backup_waiting_bytes_max", may, most as f64);
     }
     if let Some(running) = &backup.running {
-        let kind = labels(&[("kind", running.kind.label())]);
+        let kind = to_labels(&[("kind", running.kind.label())]);
         let percent = f64::from(running.percent);
         let help = "How much of the database the running backup has copied.";
         text.metric("backup_running_percent", help, &[(kind, percent)]);
@@ -65,7 +70,7 @@ fn owner_metrics(text: &mut Scrape, report: &StatusReport, backup: &BackupReport
 
 fn repository_metrics(text: &mut Scrape, backup: &BackupReport) {
     if let Some(last) = &backup.last {
-        let kind = labels(&[("kind", last.kind.label())]);
+        let kind = to_labels(&[("kind", last.kind.label())]);
         let help = "When the newest backup was complete, Unix time.";
         text.metric(
             "backup_last_seconds",
@@ -92,7 +97,7 @@ fn unix_seconds(at: Wall) -> f64 {
 #[cfg(test)]
 mod tests {
     use crate::cli::render::fixture;
-    use crate::telemetry::metrics::render;
+    use crate::telemetry::metrics::render_metrics;
 
     #[track_caller]
     fn tells(text: &str, lines: &[&str]) {
@@ -104,7 +109,7 @@ mod tests {
 
     #[test]
     fn the_owner_the_window_and_the_gap_are_told() {
-        let text = render(&fixture::backed_up(), 0);
+        let text = render_metrics(&fixture::backed_up(), 0);
         tells(
             &text,
             &[
@@ -127,7 +132,7 @@ mod tests {
 
     #[test]
     fn trouble_is_told_and_what_is_not_known_is_not() {
-        let text = render(&fixture::backups_in_trouble(), 0);
+        let text = render_metrics(&fixture::backups_in_trouble(), 0);
         tells(
             &text,
             &[
@@ -140,7 +145,7 @@ mod tests {
         for name in ["last_seconds", "restorable", "running"] {
             assert!(!text.contains(&format!("pgaa_backup_{name}")), "{text}");
         }
-        let off = render(&fixture::mesh(), 0);
+        let off = render_metrics(&fixture::mesh(), 0);
         assert!(!off.contains("pgaa_backup"), "{off}");
     }
 }

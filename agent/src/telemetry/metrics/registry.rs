@@ -57,7 +57,7 @@ impl Scrape {
                     .inc_by(value);
                 self.0.register(Box::new(family))
             });
-        logged(name, registered);
+        log_failure(name, registered);
     }
 
     fn gauge(&mut self, name: &str, help: &str, samples: &[(Labels, f64)], divisor: f64) {
@@ -74,12 +74,12 @@ impl Scrape {
             }
             self.0.register(Box::new(family))
         });
-        logged(name, registered);
+        log_failure(name, registered);
     }
 
     pub(super) fn into_text(self) -> String {
         let mut text = String::new();
-        logged(
+        log_failure(
             "all",
             TextEncoder::new().encode_utf8(&self.0.gather(), &mut text),
         );
@@ -87,13 +87,13 @@ impl Scrape {
     }
 }
 
-fn logged(name: &str, result: prometheus::Result<()>) {
+fn log_failure(name: &str, result: prometheus::Result<()>) {
     if let Err(error) = result {
         warn!("metrics are missing ({name}), please report this: {error}");
     }
 }
 
-pub(super) fn labels(pairs: &[(&'static str, &str)]) -> Labels {
+pub(super) fn to_labels(pairs: &[(&'static str, &str)]) -> Labels {
     pairs
         .iter()
         .map(|(name, value)| (*name, (*value).to_owned()))

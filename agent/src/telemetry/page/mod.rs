@@ -57,13 +57,13 @@ impl Tone {
     }
 }
 
-fn time(at: Wall) -> String {
-    words::time(at, &TimeZone::UTC)
+fn utc_time(at: Wall) -> String {
+    words::format_time(at, &TimeZone::UTC)
 }
 
 /// The whole page. `loop_age` is the time since the agent's loop has turned.
 #[must_use]
-pub fn render(
+pub fn render_page(
     report: &StatusReport,
     history: &History,
     events: &[Event],
@@ -94,19 +94,19 @@ pub fn render(
                 main {
                     header {
                         h1 { bdi { (name) } " " (tone.badge(health)) }
-                        (summary(report))
+                        (render_summary(report))
                         @if loop_age > LOOP_AGE_MAX {
                             p .banner { "✕ The agent has stalled: this report is " (loop_age.as_secs()) " s old." }
                         }
                     }
-                    (sections::warnings(report))
-                    section { h2 { "Mesh" } (picture::mesh(report)) }
+                    (sections::render_warnings(report))
+                    section { h2 { "Mesh" } (picture::draw_mesh(report)) }
                     (plot::last_hour(history))
-                    (sections::nodes(report))
-                    (sections::lag(report))
-                    (sections::retained(report))
-                    (sections::backups(report))
-                    (sections::events(events))
+                    (sections::render_nodes(report))
+                    (sections::render_lag(report))
+                    (sections::render_retained(report))
+                    (sections::render_backups(report))
+                    (sections::render_events(events))
                 }
             }
         }
@@ -114,14 +114,14 @@ pub fn render(
     page.into_string()
 }
 
-fn summary(report: &StatusReport) -> Markup {
+fn render_summary(report: &StatusReport) -> Markup {
     let answered = &report.answered_by;
     html! {
         p .faint {
             @if let Some(cluster) = &report.cluster {
                 (cluster.ready) " of " (cluster.members) " nodes ready · database " bdi { (cluster.database) } " · "
             }
-            "as " bdi { (answered.name) } " sees it at " time { (time(answered.at)) }
+            "as " bdi { (answered.name) } " sees it at " time { (utc_time(answered.at)) }
         }
     }
 }

@@ -42,7 +42,7 @@ impl fmt::Display for Point {
 /// A member, and its angle on the ring.
 type Placed<'a> = (&'a MemberReport, f64);
 
-pub(super) fn mesh(report: &StatusReport) -> Markup {
+pub(super) fn draw_mesh(report: &StatusReport) -> Markup {
     let mut members: Vec<&MemberReport> = report.members.iter().collect();
     members.sort_by_key(|member| &member.site);
     let step = TAU / members.len().max(1) as f64;
@@ -60,16 +60,16 @@ pub(super) fn mesh(report: &StatusReport) -> Markup {
             p { "This node is " (report.node.state.label()) ", and in no cluster yet." }
         } @else {
             svg .mesh viewBox="-285 -230 570 440" role="img" aria-label="The nodes and their edges; the tables below have the same" {
-                @for site in sites() { (band(site, step)) }
-                @for edge in edges { (arrow(edge, &ring).unwrap_or_default()) }
+                @for site in sites() { (draw_band(site, step)) }
+                @for edge in edges { (draw_arrow(edge, &ring).unwrap_or_default()) }
                 @for site in sites().filter(|_| !is_small) { (site_name(site)) }
-                @for placed in &ring { (node(*placed, report.home.mesh == Some(placed.0.node), is_small)) }
+                @for placed in &ring { (draw_node(*placed, report.home.mesh == Some(placed.0.node), is_small)) }
             }
         }
     }
 }
 
-fn shortened(name: &str) -> String {
+fn shortened_name(name: &str) -> String {
     match name.char_indices().nth(NAME_MAX) {
         Some(_) => {
             let chars: Vec<char> = name.chars().collect();
@@ -85,7 +85,7 @@ fn shortened(name: &str) -> String {
 }
 
 /// The background of the nodes of one site.
-fn band(site: &[Placed<'_>], step: f64) -> Markup {
+fn draw_band(site: &[Placed<'_>], step: f64) -> Markup {
     let first = site[0].1;
     let span = step * (site.len() - 1) as f64;
     let (start, middle, end) = (
@@ -99,10 +99,10 @@ fn band(site: &[Placed<'_>], step: f64) -> Markup {
 fn site_name(site: &[Placed<'_>]) -> Markup {
     let middle = f64::midpoint(site[0].1, site[site.len() - 1].1);
     let at = Point::polar(middle, RING - 52.0);
-    html! { text .site-name transform={ "translate(" (at.to_string()) ")" } { (shortened(&site[0].0.site)) } }
+    html! { text .site-name transform={ "translate(" (at.to_string()) ")" } { (shortened_name(&site[0].0.site)) } }
 }
 
-fn arrow(edge: &EdgeRow, ring: &[Placed<'_>]) -> Option<Markup> {
+fn draw_arrow(edge: &EdgeRow, ring: &[Placed<'_>]) -> Option<Markup> {
     let find = |node| ring.iter().find(|(member, _)| member.node == node);
     let ((provider, from), (subscriber, to)) = (find(edge.provider)?, find(edge.subscriber)?);
     let (from, to) = (Point::polar(*from, RING), Point::polar(*to, RING));
@@ -133,7 +133,7 @@ fn arrow(edge: &EdgeRow, ring: &[Placed<'_>]) -> Option<Markup> {
     })
 }
 
-fn node((member, angle): Placed<'_>, is_home: bool, names_site: bool) -> Markup {
+fn draw_node((member, angle): Placed<'_>, is_home: bool, names_site: bool) -> Markup {
     let (tone, state) = member_state(member);
     let anchor = match angle.cos() {
         cos if cos > 0.1 => "start",
@@ -141,7 +141,7 @@ fn node((member, angle): Placed<'_>, is_home: bool, names_site: bool) -> Markup 
         _ => "middle",
     };
     let label = Point::polar(angle, NODE + 14.0);
-    let site = (names_site && !member.site.is_empty()).then(|| shortened(&member.site));
+    let site = (names_site && !member.site.is_empty()).then(|| shortened_name(&member.site));
     let notes = [
         site,
         is_home.then(|| "home".to_owned()),
@@ -157,7 +157,7 @@ fn node((member, angle): Placed<'_>, is_home: bool, names_site: bool) -> Markup 
             circle r=(NODE) {}
             text .sign { (tone.sign()) }
             g transform=(format!("translate({label})")) text-anchor=(anchor) {
-                text .name y=(format!("{first_y:.0}")) { (shortened(&member.name)) }
+                text .name y=(format!("{first_y:.0}")) { (shortened_name(&member.name)) }
                 @for (line, note) in (1..).zip(&notes) {
                     text .note y=(format!("{:.0}", first_y + f64::from(line) * LINE)) { (note) }
                 }

@@ -93,7 +93,7 @@ pub(super) fn last_hour(history: &History) -> Markup {
     html! {
         section {
             h2 { "Lag " span .faint { "slowest edge: solid · median: dashed" } }
-            (lag.frame("Lag in the last hour", |ms| words::lag(ms.cast_signed()), &lines))
+            (lag.frame("Lag in the last hour", |ms| words::format_lag(ms.cast_signed()), &lines))
             h2 { "Conflicts " span .faint { "in 10 s, on this node · " span #conflicts { (total) } " in all" } }
             (conflicts.frame("Conflicts in the last hour", |count| count.to_string(), &bars))
         }

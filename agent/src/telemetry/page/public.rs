@@ -7,9 +7,12 @@ use strum::{EnumMessage, IntoEnumIterator};
 const STATUS: &str = "pgaa-agent status";
 
 /// The text of a finding and its command.
-pub(super) fn finding(finding: &Finding) -> (String, &str) {
+pub(super) fn finding_text(finding: &Finding) -> (String, &str) {
     let code = finding.code.known();
-    let text = match code.map_or(Some("this version doesn't know the problem"), summary) {
+    let text = match code.map_or(
+        Some("this version doesn't know the problem"),
+        generic_summary,
+    ) {
         Some(summary) => format!("{summary}; {STATUS} has the details"),
         None => finding.text.clone(),
     };
@@ -22,7 +25,7 @@ pub(super) fn finding(finding: &Finding) -> (String, &str) {
 }
 
 /// `None` if the finding's own text has only names and numbers.
-fn summary(code: FindingCode) -> Option<&'static str> {
+fn generic_summary(code: FindingCode) -> Option<&'static str> {
     use FindingCode as Code;
     Some(match code {
         Code::ActionFailed => "an action of the agent has failed",
@@ -149,7 +152,7 @@ const PUBLIC_EVENTS: [EventKind; 20] = [
 ];
 
 /// The text of an event, or the description of its kind.
-pub(super) fn event(event: &Event) -> String {
+pub(super) fn event_text(event: &Event) -> String {
     match EventKind::iter().find(|kind| kind.to_string() == event.kind) {
         Some(kind) if PUBLIC_EVENTS.contains(&kind) => event.text.clone(),
         Some(EventKind::Acted) | None => "pgaa-agent events has the details".to_owned(),

@@ -1,6 +1,6 @@
 //! The page's lists and tables.
 
-use super::{Tone, public, time};
+use super::{Tone, public, utc_time};
 use crate::events::{Event, EventKind, Severity};
 use crate::words;
 use maud::{Markup, html};
@@ -41,7 +41,7 @@ pub(super) fn edge_state(edge: &EdgeRow) -> (Tone, String) {
         (EdgeState::Down, _) if edge.relayed_by.is_some() => (Tone::Odd, "relayed".to_owned()),
         (EdgeState::Replicating, Some(lag)) => (
             if lag < SLOW_MS { Tone::Good } else { Tone::Odd },
-            words::lag(lag),
+            words::format_lag(lag),
         ),
         (EdgeState::Replicating, None) => (Tone::Good, word()),
         (state, _) if state == edge.desired || state == EdgeState::Unknown => (Tone::Idle, word()),
@@ -58,7 +58,7 @@ fn name_of(report: &StatusReport, node: NodeId) -> &str {
         .map_or("", |member| &member.name)
 }
 
-pub(super) fn warnings(report: &StatusReport) -> Markup {
+pub(super) fn render_warnings(report: &StatusReport) -> Markup {
     let own = report
         .findings
         .iter()
@@ -75,7 +75,7 @@ pub(super) fn warnings(report: &StatusReport) -> Markup {
         section #warnings .wide hidden[all.is_empty()] {
             h2 { "Warnings" }
             @for MemberFinding { members, finding } in &all {
-                @let (text, command) = public::finding(finding);
+                @let (text, command) = public::finding_text(finding);
                 @let (tone, word) = match finding.severity {
                     Health::Ok => (Tone::Idle, "notice"),
                     Health::Degraded => (Tone::Odd, "warning"),
@@ -91,7 +91,7 @@ pub(super) fn warnings(report: &StatusReport) -> Markup {
     }
 }
 
-pub(super) fn nodes(report: &StatusReport) -> Markup {
+pub(super) fn render_nodes(report: &StatusReport) -> Markup {
     html! {
         section .wide { h2 { "Nodes" } div #nodes .scroll tabindex="0" { table {
             thead { tr { @for title in ["node", "state", "site", "writes", "clock", "against this clock", "PostgreSQL", "reported"] { th { (title) } } } }
@@ -126,15 +126,15 @@ fn node_row(report: &StatusReport, member: &MemberReport) -> Markup {
                 @if report.home.mesh == Some(member.node) { strong { "home" } }
                 @else if member.gate_open { "open" } @else { "closed" }
             }
-            td { @if report.clock.odd.contains(&member.node) { (Tone::Bad.badge("wrong")) } @else { (words::clock(&member.clock)) } }
-            td { @if let Some(row) = offset { (words::offset(row.offset_us, row.error_us)) } }
+            td { @if report.clock.odd.contains(&member.node) { (Tone::Bad.badge("wrong")) } @else { (words::format_clock(&member.clock)) } }
+            td { @if let Some(row) = offset { (words::format_offset(row.offset_us, row.error_us)) } }
             td { @if version > 0 { (version / 10_000) "." (version % 10_000) } }
-            td { (words::age(member.age_ms)) }
+            td { (words::format_age(member.age_ms)) }
         }
     }
 }
 
-pub(super) fn lag(report: &StatusReport) -> Markup {
+pub(super) fn render_lag(report: &StatusReport) -> Markup {
     let edges: BTreeMap<_, _> = report
         .edges
         .iter()
@@ -160,7 +160,7 @@ pub(super) fn lag(report: &StatusReport) -> Markup {
     }
 }
 
-pub(super) fn retained(report: &StatusReport) -> Markup {
+pub(super) fn render_retained(report: &StatusReport) -> Markup {
     let slots = report
         .edges
         .iter()
@@ -168,35 +168,35 @@ pub(super) fn retained(report: &StatusReport) -> Markup {
     html! {
         section {
             h2 { "Retained WAL " span .faint {
-                @if let Some(disk) = report.node.wal_disk { (words::bytes(disk.free_bytes)) " of " (words::bytes(disk.total_bytes)) " free here" }
+                @if let Some(disk) = report.node.wal_disk { (words::format_bytes(disk.free_bytes)) " of " (words::format_bytes(disk.total_bytes)) " free here" }
             } }
             div #slots .scroll { table { @for (edge, bytes, budget) in slots { tr {
                 th scope="row" { "for " bdi { (name_of(report, edge.subscriber)) } }
                 td { progress max=(budget.max(1)) value=(bytes) {} }
                 td {
-                    (words::bytes(bytes)) " of " (words::bytes(budget))
-                    @if let Some(seconds) = edge.full_in_s.filter(|seconds| *seconds < 86_400) { ", full in " (words::age(seconds.saturating_mul(1000))) }
+                    (words::format_bytes(bytes)) " of " (words::format_bytes(budget))
+                    @if let Some(seconds) = edge.full_in_s.filter(|seconds| *seconds < 86_400) { ", full in " (words::format_age(seconds.saturating_mul(1000))) }
                 }
             } } } }
         }
     }
 }
 
-pub(super) fn backups(report: &StatusReport) -> Markup {
+pub(super) fn render_backups(report: &StatusReport) -> Markup {
     html! {
         section .wide[report.members.len() <= MATRIX_NARROW_MAX] {
             h2 { "What can be restored" }
             @if let Some(backup) = &report.backup {
-                @for window in &backup.windows { p { (Tone::Good.badge("from")) " " (time(window.from)) " to " (time(window.until)) } }
-                @for span in &backup.partial { p { (Tone::Odd.badge("without some node")) " " (time(span.from)) " to " (time(span.until)) } }
-                @for gap in &backup.gaps { p { (Tone::Odd.badge("not from")) " " (time(gap.from)) " to " (time(gap.until)) } }
+                @for window in &backup.windows { p { (Tone::Good.badge("from")) " " (utc_time(window.from)) " to " (utc_time(window.until)) } }
+                @for span in &backup.partial { p { (Tone::Odd.badge("without some node")) " " (utc_time(span.from)) " to " (utc_time(span.until)) } }
+                @for gap in &backup.gaps { p { (Tone::Odd.badge("not from")) " " (utc_time(gap.from)) " to " (utc_time(gap.until)) } }
                 @if backup.windows.is_empty() && backup.partial.is_empty() { p { "Nothing yet." } }
                 @if let Some(running) = &backup.running {
                     p { (running.kind.label()) " backup " progress max="100" value=(running.percent) {} " " (running.percent) " %" }
                 }
                 p .faint {
                     @for owner in &backup.owners { bdi { (owner.name) } " keeps the backups. " }
-                    @if let Some(last) = &backup.last { "The last one ended at " (time(last.stopped_at)) "." }
+                    @if let Some(last) = &backup.last { "The last one ended at " (utc_time(last.stopped_at)) "." }
                 }
             } @else {
                 p { "Nothing: " code { "[backup]" } " is not configured." }
@@ -205,7 +205,7 @@ pub(super) fn backups(report: &StatusReport) -> Markup {
     }
 }
 
-pub(super) fn events(events: &[Event]) -> Markup {
+pub(super) fn render_events(events: &[Event]) -> Markup {
     let is_shown = |event: &&Event| {
         event.severity != Severity::Info || event.kind != EventKind::Acted.to_string()
     };
@@ -213,13 +213,13 @@ pub(super) fn events(events: &[Event]) -> Markup {
         section #events .wide {
             h2 { "Events " span .faint { "of this node, the newest first" } }
             ul { @for event in events.iter().rev().filter(is_shown).take(EVENTS_MAX) { li {
-                time .faint { (time(event.at)) } " "
+                time .faint { (utc_time(event.at)) } " "
                 @match event.severity {
                     Severity::Info => (Tone::Idle.badge(&event.kind)),
                     Severity::Warning => (Tone::Odd.badge(&event.kind)),
                     Severity::Critical => (Tone::Bad.badge(&event.kind)),
                 }
-                " " (public::event(event))
+                " " (public::event_text(event))
             } } }
         }
     }

@@ -12,7 +12,7 @@ use pgaa_core::time::Mono;
 use uuid::Uuid;
 
 fn page(report: &StatusReport) -> String {
-    render(report, &History::default(), &[], Duration::ZERO)
+    render_page(report, &History::default(), &[], Duration::ZERO)
 }
 
 fn finding(code: ReportedCode, text: &str) -> Finding {
@@ -120,7 +120,7 @@ fn texts_that_can_quote_rows_are_not_shown() {
         kind: kind.to_owned(),
         text: secret.to_owned(),
     };
-    let html = render(
+    let html = render_page(
         &report,
         &History::default(),
         &[event("unique_settled"), event("later")],
@@ -152,5 +152,5 @@ fn the_history_keeps_the_peaks_of_one_hour() {
         .iter()
         .filter(|bucket| bucket.slowest_ms == Some(60_000));
     assert_eq!(peaks.map(|bucket| bucket.number).collect::<Vec<_>>(), [700]);
-    assert!(render(&report, &history, &[], Duration::ZERO).contains("id=\"conflicts\">3600<"));
+    assert!(render_page(&report, &history, &[], Duration::ZERO).contains("id=\"conflicts\">3600<"));
 }

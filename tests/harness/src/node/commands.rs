@@ -78,7 +78,7 @@ impl Node {
         let json = runtime
             .block_on(self.read_status())
             .with_context(|| format!("{}: no status", self.name))?;
-        serde_json::from_str(&pgaa_agent::renamed::json::status(&json))
+        serde_json::from_str(&pgaa_agent::renamed::json::extend_status(&json))
             .with_context(|| format!("{}: status is not what the core calls a report", self.name))
     }
 
