@@ -16,7 +16,7 @@ pub enum DurableError {
     /// The file system refused.
     #[error("cannot {verb} {}", path.display())]
     Io {
-        /// What was tried.
+        /// The failed operation.
         verb: &'static str,
         /// With which file.
         path: PathBuf,
@@ -29,9 +29,9 @@ pub enum DurableError {
         path.display()
     )]
     Damaged {
-        /// Which file.
+        /// The file's path.
         path: PathBuf,
-        /// What the parser said.
+        /// The parser's error.
         source: serde_json::Error,
     },
 }
@@ -49,7 +49,7 @@ pub fn write(path: &Path, bytes: &[u8], mode: u32) -> Result<(), DurableError> {
     name.push(format!(".{}.new", std::process::id()));
     let temporary = path.with_file_name(name);
     if let Err(error) = write_and_sync(&temporary, bytes, mode) {
-        // What is half written would hold on to the space that is missing.
+        // A partial file would occupy the space that is missing.
         let _ = fs::remove_file(&temporary);
         return Err(error);
     }

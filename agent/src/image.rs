@@ -1,5 +1,5 @@
-//! What an image must not hold, because each machine made from it would have the same: identity,
-//! machine-id, a PostgreSQL cluster.
+//! The state that an image must not hold, because each machine made from it would have the same: identity, machine-id,
+//! a PostgreSQL cluster.
 //!
 //! Never removes a database: it is named, with the command.
 
@@ -24,7 +24,7 @@ pub struct Image {
     pub run_dir: PathBuf,
 }
 
-/// Something that all copies would have in common.
+/// An item that all copies would share.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Leftover {
     /// Identity, certificates, keys, roster.
@@ -143,7 +143,7 @@ impl Image {
         self.root.join("etc/machine-id")
     }
 
-    /// What lies in the state directory.
+    /// The files in the state directory.
     fn state(&self) -> anyhow::Result<Vec<PathBuf>> {
         let entries = match fs::read_dir(&self.state_dir) {
             Ok(entries) => entries,

@@ -118,7 +118,8 @@ fn every_folder_is_a_layer() {
     }
 }
 
-/// What `postgres/mod.rs` exports must be imported from its own layer. The names of the replication sets belong to none.
+/// An export of `postgres/mod.rs` must be imported from its own layer. The names of the replication sets belong to
+/// none.
 #[test]
 fn a_layer_imports_only_those_below_it() {
     let mut upward = Vec::new();

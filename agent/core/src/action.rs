@@ -1,5 +1,5 @@
-//! What a plan may ask for. An action starts something; whether it worked is what the next look
-//! shows.
+//! The actions that a plan can contain. An action starts something, and the next observation shows whether it has
+//! worked.
 
 use crate::ids::{NodeId, Ordinal};
 use crate::observed::Route;
@@ -27,7 +27,7 @@ pub enum Action {
     },
     /// Drop a subscription whose provider is gone for good.
     DropSubscription {
-        /// Its name.
+        /// The subscription's name.
         subscription: String,
         /// The provider's name, when the last of what it wrote may have reached some members only:
         /// then this node has all tables compared.
@@ -35,19 +35,19 @@ pub enum Action {
     },
     /// Drop a slot whose subscriber is gone for good.
     DropSlot {
-        /// Its name.
+        /// The slot's name.
         slot: String,
-        /// Whose it was, for people.
+        /// The subscriber's name, for messages.
         subscriber: NodeId,
     },
     /// Drop a member's slot, and end its sender, because the disk is about to fill. The member
     /// lacks changes from then on.
     GiveUpSlot {
-        /// Its name.
+        /// The slot's name.
         slot: String,
-        /// Whose it was.
+        /// The slot's subscriber.
         subscriber: NodeId,
-        /// What it held back and how full the disk is, for people.
+        /// The retained WAL and the disk's usage, for messages.
         reason: String,
     },
     /// Write a checkpoint, so that WAL nobody holds back goes.
@@ -58,19 +58,19 @@ pub enum Action {
     CreateSlot {
         /// The subscriber.
         subscriber: NodeId,
-        /// Its subscription's name, from which pglogical derives the slot's.
+        /// The subscription's name, from which pglogical derives the slot's.
         subscription: String,
     },
     /// Create the slot for a node that has joined while this one was down. A relay brings it what precedes the slot.
     CreateLateSlot {
         /// The subscriber.
         subscriber: NodeId,
-        /// Its subscription's name.
+        /// The subscription's name.
         subscription: String,
     },
     /// Store that the edges with a member that was down during this node's join are ordinary ones now.
     NoteLinked {
-        /// That member.
+        /// The member concerned.
         member: NodeId,
     },
     /// Create a subscription, disabled, that starts where its slot starts.
@@ -108,7 +108,7 @@ pub enum Action {
     },
     /// Store which providers are relayed or refused.
     SetRoutes {
-        /// Those that aren't direct, by subscription.
+        /// The relayed routes, by subscription.
         routes: BTreeMap<String, Route>,
         /// For people.
         summary: String,
@@ -154,7 +154,7 @@ pub enum Action {
     CloseGate,
     /// Start the protocol by which a node joins members that serve writes.
     StartJoin,
-    /// Start to synchronise this node anew: it has lost what it needs next from a member.
+    /// Resynchronise this node: a member no longer has the changes that it needs next.
     StartResync,
     /// Every edge is alive both ways: have the members promise to keep their slots.
     CommitJoin,

@@ -20,7 +20,7 @@ impl ConnectionRefusal {
         self != ConnectionRefusal::Full
     }
 
-    /// What `status` says.
+    /// The finding for `status`.
     #[must_use]
     pub fn finding(self) -> Finding {
         let (why, command) = match self {

@@ -1,12 +1,11 @@
-//! The numbers of heartbeats. Each grows by one from the last. When an agent has started and looked at
-//! its slots, and whenever it finds that one is gone or was made anew, it goes on from a round number far
-//! above: in a new series, which its record tells of. Who hears a heartbeat of a series that the record it
-//! knows does not tell of, knows an old record: the slot that it reads may be another one by now, and
-//! what comes through it hides a gap.
+//! The numbers of heartbeats. Each grows by one from the last. An agent begins a new series, from a much higher round
+//! number, after it has first observed its slots, and whenever one was dropped or recreated. Its record names the
+//! series. Who hears a heartbeat of a series that the record it knows does not tell of, knows an old record: the slot
+//! that it reads may be another one by now, and what comes through it hides a gap.
 //!
 //! Must not know how a heartbeat travels, nor what is made of one whose series nobody has told of.
 
-/// So many heartbeats fit in one series: 136 years of one a second.
+/// The size of a series: enough for one heartbeat a second for 136 years.
 const SERIES_BITS: u32 = 32;
 
 /// Later series share the numbers of this one: a number is an `int8` in the database.

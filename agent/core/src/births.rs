@@ -1,23 +1,21 @@
-//! Is a slot still the one it was? PostgreSQL gives slots no identity: one that was dropped and
-//! made anew under the same name looks like the first, pglogical calls its stream "replicating",
-//! and what was committed in between never arrives.
+//! Is a slot still the one it was? PostgreSQL gives slots no identity: one that was dropped and recreated under the
+//! same name looks like the first, pglogical calls its stream "replicating", and what was committed in between never
+//! arrives.
 //!
-//! What tells the two apart is the time of birth of the directory that PostgreSQL keeps for each. Its
-//! inode says less: file systems use one again, and an overlay of two may number the same directory
-//! anew after each mount. Must not know where that is, nor what is done about it.
+//! The creation time of the slot's directory tells the two apart. The inode is less reliable: file systems reuse it,
+//! and an overlay may renumber a directory at each mount. Must not know where that is, nor what is done about it.
 
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What tells two files of the same name apart.
+/// The identity of a file, which changes when it is recreated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileIdentity {
     /// When it was made, nanoseconds since 1970.
     pub born_ns: u64,
 }
 
-/// The slots of one server, as they were first seen. Durable: one may be made anew while no agent
-/// looks.
+/// The slots of one server, as they were first seen. It is stored, because a slot can be recreated while no agent runs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
 pub struct SlotIdentities {
     /// A file that lies in the data directory since it was made.
@@ -26,9 +24,8 @@ pub struct SlotIdentities {
 }
 
 impl SlotIdentities {
-    /// Compares what is there with what was, and returns the slots that were made anew. A slot
-    /// that isn't known yet is taken as it is; one that is gone stays known, so that whoever makes
-    /// it anew by hand is found out.
+    /// Compares the slots with the known ones, and returns those that were recreated. An unknown slot is accepted. A
+    /// dropped one stays known, so that recreating it by hand is detected.
     ///
     /// When the data directory itself was copied to another place, file by file, nothing is where
     /// it was, and all of it is taken as it is.

@@ -7,23 +7,22 @@ use crate::observed::Fact;
 use crate::plan::{Inputs, Plan, resync_wanted, rolled_back, to_give_up};
 use thiserror::Error;
 
-/// What is wrong with a plan.
+/// The invariant that a plan violates.
 #[derive(Debug, Error, Clone, PartialEq, Eq)]
 pub enum PlanViolation {
-    /// Something destructive although PostgreSQL could not be seen.
+    /// A destructive action is planned although PostgreSQL could not be observed.
     #[error("the plan wants to {0} although PostgreSQL could not be checked")]
     DestructiveOnUnknown(String),
     /// A slot or subscription of a living member would be dropped.
     #[error("the plan wants to {0}, which belongs to a node that is still a member")]
     DropsLivingEdge(String),
-    /// A slot would be given up although the guard has no evidence for it.
+    /// A slot would be dropped although the guard has no evidence for it.
     #[error("the plan wants to {0}, and nothing shows that the disk is about to fill")]
     GivesUpUnproven(String),
-    /// This node would be set apart for nothing.
+    /// This node would be quarantined without a reason.
     #[error("the plan wants to {0}, and nothing shows that it was rolled back")]
     QuarantinedUnproven(String),
-    /// This node would be synchronised anew although it lacks nothing, or although others lack
-    /// changes of it.
+    /// This node would be resynchronised although it lacks nothing, or although others lack changes of it.
     #[error("the plan wants to empty this node, and nothing shows that it may be emptied")]
     ResyncUnproven,
     /// A restart after the node took writes.

@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
-/// What the operator wants (`[durability]`).
+/// The settings in `[durability]`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DurabilityPolicy {
     /// How many nodes must have a commit, this one among them.
@@ -106,7 +106,7 @@ pub fn eligible_subscribers(roster: &Roster, me: NodeId, site: &str) -> Subscrib
 /// A member that can confirm this node's commits.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Subscriber {
-    /// Its `application_name` on this server.
+    /// The subscriber's `application_name` on this server.
     pub name: String,
     /// Is it in another site?
     pub is_remote: bool,
@@ -133,13 +133,13 @@ pub struct SubscriberProgress {
     pub confirmed: BTreeMap<NodeId, Lsn>,
 }
 
-/// Who confirms what this node commits, as observed over time.
+/// Tracks which subscribers confirm this node's commits.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Confirmations {
     awaited: BTreeMap<NodeId, AwaitedConfirmation>,
 }
 
-/// What a subscriber has to confirm next.
+/// The position that a subscriber has to confirm next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct AwaitedConfirmation {
     position: Lsn,
@@ -179,7 +179,7 @@ impl Confirmations {
         }
     }
 
-    /// Those that count.
+    /// The subscribers that currently confirm.
     #[must_use]
     pub fn confirming(&self) -> BTreeSet<NodeId> {
         let counting = self.awaited.iter().filter(|(_, awaited)| awaited.counts);
@@ -199,7 +199,7 @@ pub struct Standbys {
 const NOBODY: &str = "pgaa_nobody";
 
 impl Standbys {
-    /// Who is waited for.
+    /// The standbys that commits should wait for.
     #[must_use]
     pub fn wanted_standbys(
         policy: &DurabilityPolicy,
@@ -256,7 +256,7 @@ impl fmt::Display for Standbys {
 /// Up to where the commits of a lost member have arrived on another one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LastReceived {
-    /// Who has most of them.
+    /// The member that has received most.
     pub by: NodeId,
     /// Up to this position of the lost member's WAL.
     pub position: Lsn,
@@ -264,7 +264,7 @@ pub struct LastReceived {
     pub wal: Lsn,
 }
 
-/// Who of the others has most of what `lost` committed; this node (`me`) has it up to `own`.
+/// Finds the member that has most of what `lost` committed; this node (`me`) has it up to `own`.
 #[must_use]
 pub fn last_received(roster: &Roster, lost: NodeId, me: NodeId, own: Lsn) -> LastReceived {
     let others = roster.records.values().filter(|record| record.node != me);
@@ -286,7 +286,7 @@ pub fn last_received(roster: &Roster, lost: NodeId, me: NodeId, own: Lsn) -> Las
     }
 }
 
-/// What the status says.
+/// The durability section of the status.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DurabilityReport {
     /// How many nodes should have a commit before it returns.
@@ -302,7 +302,7 @@ pub struct DurabilityReport {
     pub short_since: Option<Wall>,
     /// The names of the members that confirm nothing.
     pub silent: Vec<String>,
-    /// What `synchronous_standby_names` is, where somebody else has set it or the agent can't update it.
+    /// The value of `synchronous_standby_names`, if somebody else has set it or the agent can't update it.
     pub overridden: Option<String>,
     /// How many commits had to return early since the agent started, because another node needed their
     /// locks to go on.
@@ -347,7 +347,7 @@ impl DurabilityReport {
         )
     }
 
-    /// What somebody should know.
+    /// The finding for `status`.
     #[must_use]
     pub fn finding(&self) -> Option<Finding> {
         if !self.is_short() {

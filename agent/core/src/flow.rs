@@ -1,4 +1,4 @@
-//! What `status` says of flow control. The server module delays the commits: see `docs/design/flow-control.md`.
+//! The flow control section of the status. The server module delays the commits: see `docs/design/flow-control.md`.
 
 use crate::status::{Finding, FindingCode, Health};
 use serde::{Deserialize, Serialize};
@@ -9,7 +9,7 @@ pub const DEFAULT_MAX_LAG_S: u16 = 3;
 /// From here on apply workers may drop notifications.
 const QUEUE_USAGE_MAX: f64 = 0.5;
 
-/// What the server says.
+/// The server's flow control counters.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct FlowReading {
     /// The lag that is in force; 0 if flow control is off.

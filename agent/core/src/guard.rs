@@ -12,8 +12,8 @@ use crate::time::Mono;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// Over this time growth is measured: longer than the pauses between two looks and between two
-/// steps of a healthy slot, shorter than what a disk takes to fill.
+/// The window over which growth is measured: longer than the pauses between two observations and between two steps of a
+/// healthy slot, shorter than what a disk takes to fill.
 const GROWTH_WINDOW: Duration = Duration::from_secs(30);
 
 /// Below this span the growth is not known.
@@ -30,36 +30,36 @@ const ALARM_WITHIN: Duration = Duration::from_secs(600);
 pub enum RetentionLevel {
     /// Nothing to say.
     Fine,
-    /// Worth a look.
+    /// The slot deserves a warning.
     Warn,
-    /// Somebody has to do something.
+    /// An operator has to act.
     Alarm,
     /// The disk is about to fill: the slot that holds back most has to go.
     GiveUp,
 }
 
-/// What one slot holds back, judged.
+/// The evaluation of one slot's retained WAL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SlotEvaluation {
     /// How serious.
     pub level: RetentionLevel,
     /// WAL it holds back, bytes.
     pub held_bytes: u64,
-    /// What it may hold back now, bytes.
+    /// The WAL that the slot may retain now, in bytes.
     pub budget_bytes: u64,
     /// When the disk would be full if the slot went on holding back as it does; `None` when it
     /// doesn't grow, or isn't known to.
     pub full_within: Option<Duration>,
 }
 
-/// What a slot held back at some moments, oldest first.
+/// Samples of a slot's retained WAL, oldest first.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Growth {
     samples: VecDeque<(Mono, u64)>,
 }
 
 impl Growth {
-    /// Adds what a look has found.
+    /// Adds a sample.
     pub fn note_retained(&mut self, held_bytes: u64, now: Mono) {
         self.samples.push_back((now, held_bytes));
         // The oldest that is kept lies at the window's far end, or just beyond it.
@@ -84,7 +84,7 @@ impl Growth {
     }
 }
 
-/// What has to stay free on the disk, bytes.
+/// The bytes that must stay free on the disk.
 #[must_use]
 pub fn reserve_bytes(policy: &SlotPolicy, disk: &DiskFacts) -> u64 {
     percent_of(disk.total_bytes, policy.reserve_percent)
@@ -98,7 +98,7 @@ pub fn droppable_bytes_min(policy: &SlotPolicy, disk: &DiskFacts) -> u64 {
     reserve_bytes(policy, disk) / 4
 }
 
-/// What a slot that holds back `held_bytes` may hold back in all, bytes.
+/// The total that a slot may retain if it retains `held_bytes` now.
 #[must_use]
 pub fn budget_bytes(policy: &SlotPolicy, disk: &DiskFacts, held_bytes: u64) -> u64 {
     let room = disk.free_bytes.saturating_add(held_bytes);
@@ -143,8 +143,8 @@ pub fn evaluate_slot(
     }
 }
 
-/// `max_slot_wal_keep_size`, bytes: where PostgreSQL itself gives up a slot. It lies above the
-/// guard by half the reserve, for the time in which no agent runs, and moves with the disk.
+/// `max_slot_wal_keep_size` in bytes, at which PostgreSQL itself invalidates a slot. It lies above the guard by half
+/// the reserve, for the time in which no agent runs, and moves with the disk.
 #[must_use]
 pub fn backstop_limit_bytes(policy: &SlotPolicy, disk: &DiskFacts) -> u64 {
     let room = disk.free_bytes.saturating_add(disk.wal_bytes);
@@ -155,7 +155,7 @@ pub fn backstop_limit_bytes(policy: &SlotPolicy, disk: &DiskFacts) -> u64 {
         .min(percent_of(disk.total_bytes, policy.backstop_percent_max))
 }
 
-/// Has the disk changed so much that the backstop should be written anew?
+/// Has the disk changed so much that the backstop should be updated?
 #[must_use]
 pub fn is_backstop_outdated(backstop_bytes: u64, wanted_bytes: u64) -> bool {
     backstop_bytes.abs_diff(wanted_bytes) > wanted_bytes / 8

@@ -24,7 +24,7 @@ fn is_rolled_back(shown: Lsn, seen: Lsn) -> bool {
 /// A database that shows less than was seen of it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RolledBack {
-    /// Which contents: a node that starts over has others.
+    /// The data epoch, which changes when a node starts over.
     pub epoch: DataEpoch,
     /// How far it had written.
     pub seen: Lsn,
@@ -43,18 +43,18 @@ impl RolledBack {
     }
 }
 
-/// What others have seen of this node.
+/// The state of this node that other members have seen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Vouched {
     /// The version of this node's record that says so.
     pub version: u64,
-    /// Of which contents.
+    /// The data epoch that it applies to.
     pub epoch: DataEpoch,
     /// How far it had written.
     pub wal: Lsn,
 }
 
-/// What one node remembers of all.
+/// The furthest state that this node has seen of each member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
 pub struct History {
     /// How far each node's WAL was seen to reach, and of which contents.

@@ -1,4 +1,4 @@
-//! Which node applications use that write to one node at a time: the *home* of the mesh, or of a site.
+//! Chooses the *home* of the mesh or of a site: the node for applications that write to one node at a time.
 //!
 //! There is no election. The highest claim among the records counts. While its node is well it stays,
 //! whoever else comes or returns. When that node can't serve any more, the first other member that can
@@ -58,14 +58,14 @@ impl HomePace {
     }
 }
 
-/// What a node says of it in its record.
+/// The home section of a node's record.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HomeAnnouncement {
     /// Should applications write here now? Says nothing of older agents: they never are the home.
     pub able: bool,
-    /// Its claim to be the home of the mesh; 0: none.
+    /// The claim to be the home of the mesh; 0: none.
     pub mesh: u64,
-    /// Its claim to be the home of its site; 0: none.
+    /// The claim to be the home of its site; 0: none.
     pub site: u64,
 }
 
@@ -83,15 +83,15 @@ pub enum Writable {
 /// One member of the mesh or of the site, as the deciding node sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HomeCandidate {
-    /// Who.
+    /// The node's ID.
     pub node: NodeId,
-    /// Its ordinal: the lowest comes first.
+    /// The ordinal: the lowest comes first.
     pub ordinal: Option<Ordinal>,
     /// Does its agent answer?
     pub reachable: bool,
     /// Can applications write there?
     pub writable: Writable,
-    /// Its claim; 0: none.
+    /// The claim; 0: none.
     pub claim: u64,
 }
 
@@ -101,10 +101,10 @@ impl HomeCandidate {
     }
 }
 
-/// What a node remembers from one decision to the next. Lost with the agent: then it waits anew.
+/// The state between two decisions. A restart of the agent restarts the wait.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct HomeVacancy {
-    /// Which claim has had nobody behind it, and since when.
+    /// The claim whose holder is absent, and since when.
     since: Option<(u64, Mono)>,
     /// Since when this node has seen the majority.
     majority_since: Option<Mono>,
@@ -118,7 +118,7 @@ impl HomeVacancy {
     }
 }
 
-/// What is decided.
+/// The decision about the home.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HomeVerdict {
     /// The home; `None` while there is none, or this node can't tell because it sees no majority.
@@ -172,8 +172,8 @@ pub fn decide_home(
     }
 }
 
-/// Who has the highest claim, whether it answers or not. Two that claimed at the same moment have the
-/// same one: the first of them counts.
+/// The member with the highest claim, even if it is unreachable. Two that claimed at the same moment have the same one:
+/// the first of them counts.
 fn claim_holder(members: &[HomeCandidate]) -> Option<&HomeCandidate> {
     let claimed = members.iter().filter(|member| member.claim > 0);
     claimed.max_by_key(|member| (member.claim, Reverse(member.rank())))

@@ -65,7 +65,7 @@ impl NodeId {
     }
 }
 
-/// What is wrong with an identifier from outside.
+/// The reason why an identifier is invalid.
 #[derive(Debug, Error, Clone, PartialEq, Eq)]
 pub enum BadId {
     /// Not a UUID.
@@ -133,8 +133,8 @@ impl fmt::Display for Ordinal {
     }
 }
 
-/// SHA-256 of a node's public key. The key is minted with the node's identity and stays: by it a node
-/// is told from another one that uses its UUID.
+/// SHA-256 of a node's public key. The key is created with the node's identity and never changes. It distinguishes the
+/// node from another that uses its UUID.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct KeyPrint(pub [u8; 32]);
 

@@ -1,4 +1,4 @@
-//! The few irreversible facts of a node's life: all that is stored, the rest is derived.
+//! A node's irreversible facts. Only these are stored; the rest is derived.
 
 use crate::ids::{Lsn, NodeId, Ordinal};
 use crate::record::JoinPhase;
@@ -6,28 +6,28 @@ use crate::roster::Decree;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How far this node's life has come. Persisted by the shell before it is acted on.
+/// This node's persistent state. Persisted by the shell before it is acted on.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
 pub struct Lifecycle {
     /// The stage.
     pub stage: Stage,
     /// The ordinal, once assigned.
     pub ordinal: Option<Ordinal>,
-    /// While leaving: the first heartbeat written after the gate was shut. What the others have
-    /// seen of this node is complete when they have seen it.
+    /// While leaving: the first heartbeat after client connections were blocked. What the others have seen of this node
+    /// is complete when they have seen it.
     #[serde(default)]
     pub leave_after: Option<u64>,
     /// While leaving: don't wait for members that can't be reached.
     #[serde(default)]
     pub leave_by_force: bool,
-    /// Why this node is set apart until an operator decides, if it is.
+    /// The reason for this node's quarantine, if any.
     #[serde(default)]
     pub quarantined: Option<String>,
-    /// Is it set apart because this machine is a copy of another one, which is the member?
+    /// Is it quarantined because this machine is a copy of another one, which is the member?
     #[serde(default)]
     pub copied: bool,
-    /// Are its contents given up, so that the next join begins as another database? Then it no
-    /// longer matters what was seen of them.
+    /// Is its data to be discarded, so that the next join begins with a new epoch? Then it no longer matters what was
+    /// seen of them.
     #[serde(default)]
     pub renew: bool,
     /// Has it ever finished joining? Then it votes on who belongs to the cluster, also while it is
@@ -64,12 +64,12 @@ pub enum Stage {
     Joining(JoinPhase),
     /// In the mesh: has taken writes, or may have.
     Ready,
-    /// In the mesh, with its gate shut: has lost what it needs next, and its own changes go to all
-    /// others before it becomes a joiner again. Or becomes ready again, if that can't be.
+    /// A member with a gap. Client connections are blocked, and its own changes drain before it becomes a joiner again.
+    /// Or becomes ready again, if that can't be.
     Resyncing,
     /// Draining.
     Leaving,
-    /// Gone by its operator's wish.
+    /// The node has left by an operator's command.
     Left,
 }
 

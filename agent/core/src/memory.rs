@@ -1,4 +1,4 @@
-//! What the loop remembers between two looks, so that the plan can speak of durations.
+//! The loop's memory between observations, from which the plan derives durations.
 //!
 //! Nothing here is stored: after a restart of the agent it is learned again.
 
@@ -19,8 +19,8 @@ use std::time::Duration;
 /// Moments the loop has noticed.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Memory {
-    /// The first look at the server, and the subscriptions that had a worker then and have had one
-    /// ever since: their connections are older than this agent.
+    /// The first observation of the server, and the subscriptions that had a worker then and have had one ever since:
+    /// their connections are older than this agent.
     pub inherited: Option<(Mono, BTreeSet<String>)>,
     /// Since when each enabled subscription has had no worker.
     pub down_since: BTreeMap<String, Mono>,
@@ -34,8 +34,8 @@ pub struct Memory {
     pub relayed: BTreeMap<String, RelaySpell>,
     /// The newest heartbeat of each node, and when it arrived.
     pub heartbeats: BTreeMap<NodeId, (DataEpoch, u64, Mono)>,
-    /// The series of this agent's own heartbeats (see [`crate::beats`]); `None` before it has looked at
-    /// its slots and published what it found.
+    /// The series of this agent's own heartbeats (see [`crate::beats`]); `None` until it has observed and published its
+    /// slots.
     pub series: Option<u64>,
     /// Since when each peer has been unreachable.
     pub unreachable_since: BTreeMap<NodeId, Mono>,
@@ -54,9 +54,9 @@ pub struct Memory {
     pub unread: BTreeMap<NodeId, UnreadEdge>,
     /// The members that answer, and whose edges from this node don't replicate: their positions, and since when they have had them.
     pub unreached: BTreeMap<NodeId, (Lsn, Mono)>,
-    /// What each slot has held back lately.
+    /// The recently retained WAL of each slot.
     pub growth: BTreeMap<String, Growth>,
-    /// When a slot was last given up.
+    /// The time when the guard last dropped a slot.
     pub gave_up: Option<Mono>,
     /// When a checkpoint was last asked for, so that what a slot held back goes.
     pub checkpointed: Option<Mono>,
@@ -86,7 +86,7 @@ pub struct RelaySpell {
     pub before: u32,
 }
 
-/// What a subscriber that has no worker for its edge from here gave rise to.
+/// The state of an outbound edge whose subscriber has no worker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct UnreadEdge {
     /// Since when its record has said so, without saying in between that the edge replicates.
@@ -96,7 +96,7 @@ pub struct UnreadEdge {
 }
 
 impl Memory {
-    /// Notes what changed since the last look.
+    /// Notes the changes since the last observation.
     pub fn note_observation(&mut self, observed: &Observed, now: Mono) {
         self.note_peers(observed, now);
         let Some(postgres) = observed.postgres.known() else {
@@ -139,8 +139,7 @@ impl Memory {
         }
     }
 
-    /// Something has come through a subscription again: when it is down next time it is kicked at
-    /// once, however often it was before.
+    /// Resets a subscription's backoff, because a message has arrived through it.
     fn note_arrival(&mut self, postgres: &PostgresFacts, provider: (NodeId, DataEpoch)) {
         let provider = pglogical_node_name(provider.0, provider.1);
         for (name, subscription) in &postgres.subscriptions {

@@ -1,4 +1,4 @@
-//! What one node can see: its own PostgreSQL, and whether its peers answer.
+//! A node's observations: its own PostgreSQL, and whether its peers answer.
 //!
 //! A fact may be unknown, and then says why. Nothing that can lose data may follow from an
 //! unknown fact, nor from a peer being unreachable.
@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Something that was looked at, or could not be.
+/// An observed value, or the reason why it is unknown.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Fact<T> {
     /// It was seen.
@@ -33,25 +33,24 @@ impl<T> Fact<T> {
     }
 }
 
-/// Everything one look has seen.
+/// The result of one observation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Observed {
     /// The local PostgreSQL.
     pub postgres: Fact<PostgresFacts>,
     /// Whether each peer answers, by gossip and by gRPC.
     pub peers: BTreeMap<NodeId, Reach>,
-    /// What probes of providers' servers have shown. Only those that matter to a relay are probed.
+    /// The results of probing the providers' servers. Only those that matter to a relay are probed.
     pub links: BTreeMap<NodeId, Link>,
     /// The file system that holds the WAL.
     pub wal_disk: Fact<DiskFacts>,
-    /// Files with what this node held before it was synchronised anew, until somebody removes them.
+    /// The exports from before a resynchronisation, until an operator removes them.
     pub exports: Vec<String>,
     /// This node's clock, and how far the others' are from it.
     pub clock: ClockView,
     /// Why the changes of these members can't be applied here, by provider.
     pub stuck: BTreeMap<NodeId, ApplyFailure>,
-    /// When the last look began that found none of the rows named here open any more, own deletes
-    /// included; `None` while some are.
+    /// The start of the last row check that left nothing queued, including own deletes; `None` while rows are queued.
     pub settled: Option<Mono>,
 }
 
@@ -69,22 +68,22 @@ pub enum Link {
 pub struct ApplyFailure {
     /// The change and the error, in words that stay the same from one attempt to the next.
     pub reason: String,
-    /// What helps, on the subscriber.
+    /// The remedy, to be run on the subscriber.
     pub command: String,
     /// Is nothing more to be applied until a person has decided?
     pub halts: bool,
-    /// Who has to be resynchronised, because schema changes of the two nodes conflict.
+    /// The end that has to be resynchronised, because schema changes of the two nodes conflict.
     pub diverged: Option<Diverged>,
 }
 
 /// The file system that holds the WAL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskFacts {
-    /// Its size, bytes.
+    /// The disk's size in bytes.
     pub total_bytes: u64,
-    /// What PostgreSQL's account can still use of it, bytes.
+    /// The bytes that PostgreSQL's account can still use.
     pub free_bytes: u64,
-    /// What the WAL takes of it, bytes.
+    /// The size of the WAL in bytes.
     pub wal_bytes: u64,
 }
 
@@ -100,7 +99,7 @@ pub enum Reach {
     Down,
 }
 
-/// The local PostgreSQL, as one look finds it. Names are pglogical's.
+/// One observation of the local PostgreSQL. Names are pglogical's.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct PostgresFacts {
     /// `server_version_num`.
@@ -124,7 +123,7 @@ pub struct PostgresFacts {
     pub backstop_bytes: Option<u64>,
     /// Statements that would correct what ordinary roles may do in pglogical's schema and in ours.
     pub access_wrong: Vec<String>,
-    /// What replication runs as superuser although ordinary roles have defined it, for people.
+    /// Descriptions of ordinary roles' code that replication runs as superuser.
     pub untrusted_code: Vec<String>,
     /// Does this node wait until all members are upgraded (see [`crate::upgrade`])?
     pub awaits_upgrade: bool,
@@ -157,7 +156,7 @@ pub struct PostgresFacts {
     pub heartbeats: BTreeMap<NodeId, HeartbeatFacts>,
     /// User tables of the database.
     pub tables: Arc<[TableFacts]>,
-    /// What pglogical doesn't replicate.
+    /// The objects that aren't replicated.
     pub unreplicated: Vec<Unreplicated>,
     /// Triggers that fire for replicated rows as well.
     pub replica_triggers: Vec<ReplicaTrigger>,
@@ -169,7 +168,7 @@ pub struct PostgresFacts {
     pub queued_indexes: u32,
     /// Has a table got another owner here, which the other nodes have not been told of?
     pub new_owners: bool,
-    /// What there is to do about roles.
+    /// The pending work on roles.
     pub roles: RoleFacts,
     /// Does any user table hold a row? Empty tables don't count as data.
     pub has_rows: bool,
@@ -186,7 +185,7 @@ pub struct PostgresFacts {
 pub struct StartObstacle {
     /// The parameter; empty if the server refuses its files as a whole.
     pub name: String,
-    /// What is wrong, and where.
+    /// The problem and its location.
     pub text: String,
     /// How to correct it.
     pub remedy: String,
@@ -214,7 +213,7 @@ pub struct RoleFacts {
     pub travel: bool,
     /// Has a role changed here since roles were published last?
     pub changed: bool,
-    /// What can't be applied here, and why: "name (reason)".
+    /// The roles that can't be applied here, and why: "name (reason)".
     pub problems: Vec<String>,
 }
 
@@ -223,9 +222,9 @@ pub struct RoleFacts {
 pub struct SettingDrift {
     /// The setting's name.
     pub name: String,
-    /// Its value now, as `SHOW` prints it.
+    /// The value now, as `SHOW` prints it.
     pub value: String,
-    /// What the mesh needs, for people ("at least 32", "logical").
+    /// The required value, for display ("at least 32", "logical").
     pub needed: String,
     /// Where the value comes from: "file:line", "default", "ALTER SYSTEM (postgresql.auto.conf:3)".
     pub source: String,
@@ -254,7 +253,7 @@ pub struct SubscriptionFacts {
     pub dsn: String,
     /// How far of the provider's WAL has been applied.
     pub position: Lsn,
-    /// Its part in causal order.
+    /// The subscription's state in causal order.
     pub order: OrderFacts,
 }
 
@@ -285,13 +284,13 @@ pub struct ReceiverFacts {
     pub received: Lsn,
     /// Has the spool anything that is not applied? That may be the only copy of a commit.
     pub has_backlog: bool,
-    /// What the worker has not read of it.
+    /// The bytes that the worker has not read.
     pub unread_bytes: u64,
     /// Does the provider wait for room in it?
     pub is_full: bool,
 }
 
-/// What an apply worker must have before its next transaction.
+/// The position that an apply worker needs before its next transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AwaitedPosition {
     /// The pglogical node.
@@ -311,13 +310,13 @@ pub struct OrderFacts {
     pub has_gap: bool,
     /// The pglogical nodes that its last worker has asked the provider to relay; `None` if it has asked for no marks.
     pub requested: Option<BTreeSet<String>>,
-    /// What its receiver waits for, or else its worker.
+    /// The position that the receiver waits for, or else the worker.
     pub awaited: Option<AwaitedPosition>,
     /// Is its worker in a transaction, waiting or not?
     pub is_in_transaction: bool,
     /// For how long its worker has run.
     pub worker_age: Duration,
-    /// Its receiver and spool.
+    /// The receiver and spool.
     pub receiver: ReceiverFacts,
 }
 
@@ -334,7 +333,7 @@ pub struct SlotFacts {
     pub retained_bytes: u64,
     /// `confirmed_flush_lsn`.
     pub confirmed: Lsn,
-    /// Was it dropped and made anew under its name, by somebody else? Then there is a gap before it.
+    /// Has somebody else dropped and recreated the slot? Then there is a gap before it.
     pub recreated: bool,
 }
 
@@ -343,7 +342,7 @@ pub struct SlotFacts {
 pub struct HeartbeatFacts {
     /// The epoch under which it was written.
     pub epoch: DataEpoch,
-    /// Its number.
+    /// The heartbeat's number.
     pub number: u64,
     /// When its writer wrote it, by the writer's clock.
     pub sent_at: Wall,

@@ -1,4 +1,4 @@
-//! What the operator wants, validated: the part of the configuration that decisions rest on.
+//! The validated settings that decisions depend on.
 
 use crate::backup::BackupPolicy;
 use crate::clock::ClockPolicy;
@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// The validated wishes of the operator.
+/// The operator's validated settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Policy {
     /// `cluster.replace_after_s`: after which silence a new machine takes a member's place.
@@ -23,17 +23,17 @@ pub struct Policy {
     pub max_nodes: u16,
     /// Where founding peers are found.
     pub founding_set: FoundingSet,
-    /// How long empty founders keep their gates shut for a decreed member that is missing.
+    /// The time for which empty founders block client connections while a founding member is missing.
     pub founding_wait: Duration,
-    /// What pglogical does with a conflict.
+    /// pglogical's conflict policy.
     pub conflict_resolution: ConflictResolution,
     /// Schemas whose tables never enter the replication set, beside our own and pglogical's.
     pub excluded_schemas: Vec<String>,
-    /// What slots may hold back.
+    /// The limits of retained WAL.
     pub slots: SlotPolicy,
-    /// What clocks must be like.
+    /// The requirements for clocks.
     pub clock: ClockPolicy,
-    /// Who keeps the backups, and what may wait for the repository.
+    /// The preferred backup owners, and the limit of unarchived WAL.
     pub backup: BackupPolicy,
     /// How many nodes have a commit before it returns.
     pub durability: DurabilityPolicy,
@@ -41,7 +41,7 @@ pub struct Policy {
     pub is_witness: bool,
 }
 
-/// What slots may hold back before they are given up.
+/// The limits of retained WAL, at which slots are dropped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SlotPolicy {
     /// The most one slot may hold back, bytes; `None`: what the disk can give.
@@ -54,7 +54,7 @@ pub struct SlotPolicy {
     pub warn_percent: u8,
     /// More than this share needs somebody, percent.
     pub alarm_percent: u8,
-    /// Beyond `alarm_percent` a slot is given up this long before its budget is spent.
+    /// Beyond `alarm_percent` a slot is dropped this long before its budget is spent.
     pub give_up_within: Duration,
 }
 
@@ -71,7 +71,7 @@ impl Default for SlotPolicy {
     }
 }
 
-/// Which nodes may found the cluster together.
+/// The nodes that may found the cluster together.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FoundingSet {
     /// Exactly the nodes at these addresses (`bootstrap_expect` of them).
@@ -82,8 +82,8 @@ pub enum FoundingSet {
     Any,
 }
 
-/// Which row wins on all nodes where two have changed it, and neither knew of the other's change. The node whose
-/// commit was the later one notices it, when the older row arrives there.
+/// The policy for a row that two nodes have changed concurrently. The node whose commit was the later one notices it,
+/// when the older row arrives there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Default)]
 #[serde(rename_all = "snake_case")]
 pub enum ConflictResolution {

@@ -13,16 +13,16 @@ use crate::time::Now;
 use crate::upgrade::witness_obstacle;
 use std::time::Duration;
 
-/// What the record needs beside the inputs of the plan.
+/// The record's inputs that the plan doesn't have.
 #[derive(Debug, Clone)]
 pub struct Publisher {
     /// This node.
     pub node: NodeId,
-    /// Its name.
+    /// The node's name.
     pub name: Name,
-    /// Its key.
+    /// The fingerprint of the node's key.
     pub key: KeyPrint,
-    /// Its place; empty when not named.
+    /// The node's site; empty if none is configured.
     pub site: String,
     /// How often its agent has started.
     pub generation: u64,
@@ -36,7 +36,7 @@ pub struct Publisher {
 /// often when nothing else changes.
 pub const REFRESH_PERIOD: Duration = Duration::from_secs(5);
 
-/// What becomes of the record after a look.
+/// The record that follows from an observation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Publication {
     /// It says nothing new.
@@ -71,16 +71,16 @@ pub fn next_publication(
     Some(Publication::Unchanged)
 }
 
-/// What the shell has seen that isn't part of the plan's inputs.
+/// The observations that aren't among the plan's inputs.
 #[derive(Debug, Clone)]
 pub struct PublishedFacts {
     /// The time.
     pub now: Now,
     /// Where this node is reached; `None` while its own address isn't known.
     pub endpoints: Option<Endpoints>,
-    /// What this node says of the backups.
+    /// The node's backup announcement.
     pub backup: BackupAnnouncement,
-    /// What this node says of the home.
+    /// The node's home announcement.
     pub home: HomeAnnouncement,
     /// See [`NodeRecord::compares_lost`].
     pub compares_lost: bool,
@@ -181,7 +181,7 @@ fn newest_heartbeat(
     previous: Option<&NodeRecord>,
 ) -> u64 {
     let said = previous.map_or(0, |r| r.heartbeat);
-    // Without an epoch there is no mesh to look at yet.
+    // Without an epoch there is no mesh to observe yet.
     let Some(postgres) = postgres.filter(|facts| facts.epoch.is_some()) else {
         return said;
     };

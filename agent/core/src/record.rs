@@ -1,4 +1,4 @@
-//! What a node says of itself to the mesh.
+//! The record that a node publishes about itself.
 //!
 //! A record is written by its owner alone and versioned by a counter the owner persists; a reader
 //! keeps the highest version it has seen, so the order of arrival does not matter.
@@ -25,7 +25,7 @@ pub struct Endpoints {
     pub postgres: SocketAddr,
 }
 
-/// What runs on a node.
+/// The versions of the node's software.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
 pub struct Versions {
     /// The agent's version, "0.1.0".
@@ -76,7 +76,7 @@ impl JoinPhase {
 /// One inbound edge as its subscriber sees it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EdgeReport {
-    /// What the subscriber observes.
+    /// The state that the subscriber reports.
     pub state: EdgeState,
     /// Milliseconds from the provider's commit of a heartbeat to its arrival here, by the two
     /// nodes' own clocks; `None` before the first.
@@ -85,7 +85,7 @@ pub struct EdgeReport {
     pub heartbeat: u64,
     /// Why the state is what it is, where that needs an explanation.
     pub detail: String,
-    /// What helps, on the subscriber; empty where nothing has to be done.
+    /// The remedy, to be run on the subscriber; empty if none is needed.
     #[serde(default)]
     pub command: String,
     /// How far of the provider's WAL has been applied here.
@@ -97,7 +97,7 @@ pub struct EdgeReport {
     /// The peer through which the provider's transactions come instead.
     #[serde(default)]
     pub relayed_by: Option<NodeId>,
-    /// What has arrived, applied or not.
+    /// The spool's state: changes that have arrived, applied or not.
     #[serde(default)]
     pub spool: SpoolReport,
 }
@@ -109,7 +109,7 @@ pub struct SpoolReport {
     pub is_receiving: bool,
     /// The last commit, in the provider's WAL.
     pub received: Lsn,
-    /// Their size.
+    /// The size of the spooled changes.
     pub bytes: u64,
 }
 
@@ -170,16 +170,16 @@ impl EdgeState {
 /// The edges between a node and members that were down when it joined.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
 pub struct LateEdges {
-    /// See [`crate::life::Life::joined_without`].
+    /// See [`crate::lifecycle::Lifecycle::joined_without`].
     pub joined_without: BTreeSet<NodeId>,
-    /// See [`crate::life::Life::late_slots`].
+    /// See [`crate::lifecycle::Lifecycle::late_slots`].
     pub slots: BTreeMap<NodeId, Lsn>,
 }
 
-/// What a node says of itself.
+/// The record that a node publishes about itself.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeRecord {
-    /// Whose record this is.
+    /// The node that the record describes.
     pub node: NodeId,
     /// The owner's counter; persisted before it is sent.
     pub version: u64,
@@ -187,12 +187,12 @@ pub struct NodeRecord {
     pub generation: u64,
     /// The node's name.
     pub name: Name,
-    /// Its key; `None` from an agent that doesn't tell it yet.
+    /// The fingerprint of the node's key; `None` from an older agent.
     #[serde(default)]
     pub key: Option<KeyPrint>,
-    /// Its place, where the operator named one ("eu-west"); empty otherwise.
+    /// The node's site; empty if none is configured.
     pub site: String,
-    /// Its ordinal, once assigned.
+    /// The ordinal, once assigned.
     pub ordinal: Option<Ordinal>,
     /// Where it is reached.
     pub endpoints: Endpoints,
@@ -200,7 +200,7 @@ pub struct NodeRecord {
     pub epoch: DataEpoch,
     /// PostgreSQL's system identifier; 0 while unknown.
     pub system_identifier: u64,
-    /// What runs there.
+    /// The versions of the node's software.
     pub versions: Versions,
     /// Where it stands.
     pub state: NodeState,
@@ -213,25 +213,24 @@ pub struct NodeRecord {
     pub gate_open: bool,
     /// For whom a slot exists on this node.
     pub slots_for: BTreeSet<NodeId>,
-    /// Its inbound edges, by provider.
+    /// The inbound edges, by provider.
     pub edges: BTreeMap<NodeId, EdgeReport>,
     /// Digest over everything replicated tables must agree in; equal digests mean equal catalogs.
     pub catalog: u64,
-    /// Which schema changes it has run: two nodes that have the same ones have the same number.
+    /// A digest of the schema changes that the node has run.
     #[serde(default)]
     pub schema_changes: u64,
     /// Number of the newest heartbeat it wrote; not below the floor of the series (see
     /// [`crate::beats`]) that goes with `slots_for`.
     pub heartbeat: u64,
-    /// Its WAL position when it wrote this record; 0 while its server doesn't answer,
-    /// or recovers.
+    /// The WAL position when it wrote this record; 0 while its server doesn't answer, or recovers.
     pub wal: Lsn,
-    /// Its clock.
+    /// The node's clock reading.
     pub clock: ClockReading,
     /// How far the clocks of others are ahead of it, as it has measured.
     #[serde(default)]
     pub clock_pairs: BTreeMap<NodeId, PairReading>,
-    /// What it says of the backups.
+    /// The node's backup announcement.
     #[serde(default)]
     pub backup: BackupAnnouncement,
     /// Whether it is the node that applications write to when they write to one node at a time.
@@ -252,10 +251,10 @@ pub struct NodeRecord {
     /// See [`crate::observed::PostgresFacts::is_ordered`].
     #[serde(default)]
     pub is_ordered: bool,
-    /// Its edges that are made after a join.
+    /// The edges that are made after a join.
     #[serde(default)]
     pub late: LateEdges,
-    /// Its problems, for the `status` of the others.
+    /// The problems, for the `status` of the others.
     #[serde(default)]
     pub findings: Vec<Finding>,
     /// When it wrote this, by its own clock.

@@ -1,4 +1,5 @@
-//! Which peer relays the transactions that this node can't get from their authors: see `docs/design/causal-order.md`.
+//! Chooses the peer that relays the transactions that this node can't get from their authors: see
+//! `docs/design/causal-order.md`.
 //!
 //! A stream that waits for an author proves that its provider has what is missing, so that provider relays. One peer relays
 //! for all such authors: two relays could each wait for what the other has next.
@@ -29,7 +30,7 @@ pub enum Supply {
     Held,
 }
 
-/// What an apply worker waits for.
+/// The position that an apply worker waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Wait {
     /// The node whose transactions are missing.
@@ -45,7 +46,7 @@ pub struct Wait {
 pub struct Stream {
     /// Can it be used?
     pub supply: Supply,
-    /// What its worker waits for.
+    /// The position that an apply worker waits for.
     pub wait: Option<Wait>,
     /// Is its worker in a transaction, without such a wait?
     pub is_applying: bool,
@@ -61,7 +62,7 @@ pub type Streams = BTreeMap<NodeId, Stream>;
 pub struct Relay {
     /// The peer.
     pub peer: NodeId,
-    /// Those nodes. Their own streams are stopped.
+    /// The nodes whose transactions are relayed. Their own streams are stopped.
     pub authors: BTreeSet<NodeId>,
 }
 

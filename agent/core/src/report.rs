@@ -21,10 +21,10 @@ use crate::time::Wall;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// What the report needs beside the plan and its inputs.
+/// The report's inputs beside the plan and its own.
 #[derive(Debug, Clone)]
 pub struct StatusInputs {
-    /// Who answers.
+    /// The reporting node.
     pub answered_by: AnsweredBy,
     /// How often the agent has started.
     pub generation: u64,
@@ -36,7 +36,7 @@ pub struct StatusInputs {
     pub certificate_expires: Option<Wall>,
     /// The founding, while it is under way, and the state it stands for.
     pub founding: Option<(FoundingReport, NodeState, String)>,
-    /// What the founding waits for.
+    /// The conditions that the founding waits for.
     pub founding_waiting: Vec<WaitingOn>,
     /// Findings of the shell.
     pub findings: Vec<Finding>,
@@ -44,11 +44,11 @@ pub struct StatusInputs {
     pub rows: RowsView,
     /// Progress of something long.
     pub progress: Option<Progress>,
-    /// What is remembered of proofs of the backups, if any was tried.
+    /// The results of this node's backup verifications, if any.
     pub proofs: Option<Proofs>,
     /// The backups, where there is a repository.
     pub backup: Option<BackupReport>,
-    /// What is known of conflicts.
+    /// The conflict statistics.
     pub conflicts: ConflictsReport,
     /// Why load balancers should avoid this node, although it takes writes.
     pub withheld: Option<String>,
@@ -325,7 +325,7 @@ fn edge_row(
         .as_ref()
         .or(reported)
         .and_then(|edges| edges.get(&provider));
-    // What a member said last that doesn't answer is no news.
+    // The last report of an unreachable member is stale.
     let silent = inputs.observed.peers.get(&subscriber) == Some(&Reach::Down);
     let report = report.filter(|_| !silent);
     EdgeRow {
@@ -355,7 +355,7 @@ fn edge_row(
     }
 }
 
-/// What an edge should be: replicating between members that are ready or being made so.
+/// The desired state of an edge: replicating between members that are ready or joining.
 fn desired_edge_state(
     inputs: &Inputs<'_>,
     roster: &Roster,
@@ -465,7 +465,7 @@ fn state_finding(inputs: &Inputs<'_>, around: &StatusInputs) -> Option<Finding> 
     })
 }
 
-/// How a machine that is set apart becomes a node again: a new one.
+/// The remedy by which a quarantined machine becomes a new node.
 fn quarantine_remedy(inputs: &Inputs<'_>, around: &StatusInputs) -> String {
     // The member itself is well, and must not be forgotten.
     if inputs.lifecycle.copied {

@@ -34,7 +34,7 @@ pub fn are_due(inputs: &Inputs<'_>, tried: Option<Mono>) -> bool {
         return false;
     }
     if !roles.travel {
-        // Who isn't ready may lack the slot through which it would get them.
+        // A node that isn't ready may lack the slot through which it would get them.
         return roster.members().iter().all(|member| {
             let record = roster.records.get(member);
             record.is_some_and(|r| r.state == NodeState::Ready && r.versions.schema >= SINCE)

@@ -1,4 +1,4 @@
-//! Who belongs to the cluster: records, tombstones, and the lineage that ties them together.
+//! The cluster's membership: records, tombstones, and the lineage that ties them together.
 //!
 //! Rosters are joined, never replaced: for each node the record with the highest version stays,
 //! a tombstone covers its UUID for ever, and two rosters merge only when one's lineage continues
@@ -21,11 +21,11 @@ use thiserror::Error;
 /// One founding member, as the decree names it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FoundingMember {
-    /// Who.
+    /// The node's ID.
     pub node: NodeId,
-    /// Its name at the founding.
+    /// The name at the founding.
     pub name: Name,
-    /// Its ordinal.
+    /// The node's ordinal.
     pub ordinal: Ordinal,
     /// The epoch of its database at the founding.
     pub epoch: DataEpoch,
@@ -36,9 +36,9 @@ pub struct FoundingMember {
 pub struct Decree {
     /// The new cluster.
     pub cluster: ClusterId,
-    /// Its name.
+    /// The cluster's name.
     pub cluster_name: Name,
-    /// Who minted it.
+    /// The node that founded the cluster.
     pub founder: NodeId,
     /// Did the founder hold rows of the user's? Then its gate opens at once, and the other
     /// founding members copy from it.
@@ -63,9 +63,9 @@ impl Decree {
 pub struct Tombstone {
     /// The name it had.
     pub name: Name,
-    /// Its data epoch, from which the names of its slots and subscriptions derive.
+    /// The data epoch, from which the names of its slots and subscriptions derive.
     pub epoch: DataEpoch,
-    /// Its ordinal, never to be given again.
+    /// The ordinal, never to be given again.
     pub ordinal: Option<Ordinal>,
     /// Did it leave by itself (else it was forgotten)?
     pub left: bool,
@@ -87,7 +87,7 @@ pub struct Roster {
     /// The same of witnesses, which only vote.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub witnesses: BTreeMap<NodeId, NodeRecord>,
-    /// Those that are gone.
+    /// The removed nodes.
     pub tombstones: BTreeMap<NodeId, Tombstone>,
     /// The keys of the cluster, where they were changed since the founding.
     #[serde(default)]
@@ -95,7 +95,7 @@ pub struct Roster {
     /// The settings of all nodes.
     #[serde(default, skip_serializing_if = "MeshConfig::is_initial")]
     pub config: MeshConfig,
-    /// What was seen of each before; every node has its own.
+    /// The earlier states of the members. Each node keeps its own history.
     #[serde(default)]
     pub history: History,
 }
@@ -125,7 +125,7 @@ pub enum MergeRefused {
     },
 }
 
-/// What a merge changed.
+/// The changes that a merge made.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct MergeOutcome {
     /// Nodes whose record is new or newer now.
@@ -235,7 +235,7 @@ impl Roster {
                 self.take_keys(other.keys.clone());
             }
         }
-        // Who has missed that the keys were changed may have been told of members by a stranger.
+        // A node that has missed a key rotation may have learned of members from a stranger.
         let outdated = self.keys != other.keys;
         // An older agent passes a link on without its settings.
         if other.lineage.len() == self.lineage.len() && other.config.version > self.config.version {
@@ -375,7 +375,7 @@ impl Roster {
             .collect()
     }
 
-    /// Those of them that have a database.
+    /// The nodes that have a database.
     #[must_use]
     pub fn members(&self) -> BTreeSet<NodeId> {
         let mut members = self.everyone();

@@ -1,4 +1,4 @@
-//! What `status` says about the library that pgaa preloads into PostgreSQL.
+//! Findings about the library that pgaa preloads into PostgreSQL.
 
 use crate::observed::StartObstacle;
 use crate::status::{Finding, FindingCode, Health};

@@ -6,12 +6,12 @@ pub const OWN_CONNECTIONS: u64 = 40;
 const MB: u64 = 1 << 20;
 const GB: u64 = 1 << 30;
 
-/// What a machine or container offers.
+/// The resources of a machine or container.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Resources {
-    /// Its memory.
+    /// The memory in bytes.
     pub memory_bytes: u64,
-    /// Its processors.
+    /// The number of processors.
     pub processors: u64,
     /// The size of the disk that holds the WAL.
     pub disk_bytes: u64,
@@ -20,11 +20,11 @@ pub struct Resources {
 /// One parameter. Both values are written as `SHOW` prints them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SizedParameter {
-    /// Its name.
+    /// The parameter's name.
     pub name: &'static str,
-    /// What `initdb` leaves.
+    /// The default of `initdb`.
     pub stock: String,
-    /// What suits the machine.
+    /// The value for this machine.
     pub value: String,
 }
 

@@ -19,14 +19,14 @@ const LARGE_MIN: Duration = Duration::from_secs(3);
 /// Less lag than this is reported only with one of the causes above.
 const SLOW_MIN: Duration = Duration::from_secs(10);
 
-/// What holds a lock that a stream waits for.
+/// The holder of a lock that a stream waits for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LockOwner {
     /// A session of an application.
     Session {
-        /// Its process.
+        /// The process ID.
         pid: i32,
-        /// Its role.
+        /// The session's role.
         role: String,
         /// As in `pg_stat_activity`.
         state: String,
@@ -52,10 +52,10 @@ pub struct StreamProcess {
     pub backlog_bytes: u64,
 }
 
-/// What the provider's server says about the edge.
+/// The edge's state on the provider's server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SenderObservation {
-    /// Its process, if it has one.
+    /// The WAL sender, if there is one.
     Answered(Option<StreamProcess>),
     /// No connection could be made, for this reason.
     Unreachable(String),

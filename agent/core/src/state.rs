@@ -29,13 +29,13 @@ pub enum NodeState {
     Joining,
     /// In the mesh: takes writes.
     Ready,
-    /// Has lost what it needs next: draining before it is copied anew.
+    /// The node has a gap, and drains before it is copied again.
     Resyncing,
     /// Draining before it goes.
     Leaving,
-    /// Gone, by its operator's wish.
+    /// The node has left by an operator's command.
     Left,
-    /// Set apart until an operator decides.
+    /// The node is isolated until an operator decides.
     Quarantined,
 }
 

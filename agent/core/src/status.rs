@@ -38,9 +38,9 @@ pub const SCHEMA_VERSION: u32 = 1;
 pub enum Health {
     /// All is as it should be: exit code 0.
     Ok,
-    /// It works, and something needs a look: exit code 1.
+    /// The node works, but needs attention: exit code 1.
     Degraded,
-    /// Something needs somebody now: exit code 2.
+    /// An operator has to act now: exit code 2.
     Critical,
 }
 
@@ -51,7 +51,7 @@ pub struct StatusReport {
     pub schema_version: u32,
     /// The worst of all findings.
     pub health: Health,
-    /// Who answers.
+    /// The reporting node.
     pub answered_by: AnsweredBy,
     /// The cluster, once one is known.
     pub cluster: Option<ClusterReport>,
@@ -84,15 +84,15 @@ pub struct StatusReport {
     /// Conflicts that the answering node has met.
     #[serde(default)]
     pub conflicts: ConflictsReport,
-    /// What is waited for, most important first.
+    /// The awaited conditions, most important first.
     pub waiting_on: Vec<WaitingOn>,
-    /// What somebody should know: the worst cause first, and its consequences after it.
+    /// The findings: the worst cause first, and its consequences after it.
     pub findings: Vec<Finding>,
-    /// What the agent is doing about it: the last plan's actions, in words.
+    /// Descriptions of the last plan's actions.
     pub doing: Vec<String>,
     /// The founding, while there is none.
     pub founding: Option<FoundingReport>,
-    /// What is remembered of proofs of the backups that this node has made, if it has tried.
+    /// The results of this node's backup verifications, if any.
     #[serde(default)]
     pub proofs: Option<Proofs>,
     /// The backups, where there is a repository.
@@ -114,12 +114,12 @@ impl StatusReport {
     }
 }
 
-/// Who answers, and when.
+/// The reporting node, and the time of the report.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AnsweredBy {
     /// The node.
     pub node: NodeId,
-    /// Its name.
+    /// The node's name.
     pub name: String,
     /// When.
     pub at: Wall,
@@ -132,13 +132,13 @@ pub struct AnsweredBy {
 /// The cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterReport {
-    /// Its identity.
+    /// The cluster's ID.
     pub id: ClusterId,
-    /// Its name.
+    /// The cluster's name.
     pub name: String,
     /// The replicated database.
     pub database: String,
-    /// Who founded it.
+    /// The node that founded the cluster.
     pub founder: NodeId,
     /// Members that are ready and answer.
     pub ready: usize,
@@ -166,7 +166,7 @@ pub struct LocalReport {
     pub since: Wall,
     /// Can applications write here?
     pub gate_open: bool,
-    /// Its ordinal.
+    /// The node's ordinal.
     pub ordinal: Option<Ordinal>,
     /// How often this agent has started.
     pub generation: u64,
@@ -197,11 +197,11 @@ pub struct LocalReport {
 /// The nodes for applications that write to one node at a time, as far as this node can tell.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Default)]
 pub struct HomeReport {
-    /// That of the mesh.
+    /// The home of the mesh.
     pub mesh: Option<NodeId>,
-    /// That of the answering node's site.
+    /// The home of the reporting node's site.
     pub site: Option<NodeId>,
-    /// Who can write only there.
+    /// The roles that can write only on the home.
     #[serde(default)]
     pub enforced_for: EnforcedFor,
 }
@@ -221,7 +221,7 @@ pub enum EnforcedFor {
     /// The home is only advice for load balancers.
     #[default]
     Nobody,
-    /// Those of `writes.home_roles`.
+    /// The roles in `writes.home_roles`.
     SomeRoles,
     /// The mesh has one writer.
     AllRoles,
@@ -230,7 +230,7 @@ pub enum EnforcedFor {
 /// How far something long has come.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Progress {
-    /// What is being done ("copying public.orders").
+    /// The current activity ("copying public.orders").
     pub what: String,
     /// Bytes done.
     pub bytes_done: u64,
@@ -238,7 +238,7 @@ pub struct Progress {
     pub bytes_total: u64,
     /// Bytes a second, since it began.
     pub bytes_per_s: u64,
-    /// Its parts, where it has any: the tables of a copy, largest first.
+    /// The parts, where it has any: the tables of a copy, largest first.
     #[serde(default)]
     pub parts: Vec<ProgressPart>,
 }
@@ -246,7 +246,7 @@ pub struct Progress {
 /// How far a part of it has come.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProgressPart {
-    /// Its name ("public.orders").
+    /// The name ("public.orders").
     pub name: String,
     /// Bytes done.
     pub bytes_done: u64,
@@ -283,15 +283,15 @@ impl Progress {
 /// One member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberReport {
-    /// Who.
+    /// The node's ID.
     pub node: NodeId,
-    /// Its name.
+    /// The node's name.
     pub name: String,
-    /// Its place; empty when not named.
+    /// The node's site; empty if none is configured.
     pub site: String,
-    /// Its ordinal.
+    /// The node's ordinal.
     pub ordinal: Option<Ordinal>,
-    /// What it says of itself; `None` while it has not said anything.
+    /// The state in the node's record; `None` until that has arrived.
     pub state: Option<NodeState>,
     /// How far it has come, while joining.
     pub phase: Option<JoinPhase>,
@@ -301,9 +301,9 @@ pub struct MemberReport {
     pub local: bool,
     /// Where it is reached.
     pub endpoints: Option<Endpoints>,
-    /// What runs there.
+    /// The versions of the node's software.
     pub versions: Versions,
-    /// Its clock.
+    /// The node's clock reading.
     pub clock: ClockReading,
     /// Can applications write there?
     pub gate_open: bool,
@@ -316,10 +316,10 @@ pub struct MemberReport {
     /// How much of the data it has copied, while it joins.
     #[serde(default)]
     pub copied_percent: Option<u32>,
-    /// Its own problems, while it answers. Empty for the reporting node.
+    /// The own problems, while it answers. Empty for the reporting node.
     #[serde(default)]
     pub findings: Vec<Finding>,
-    /// Its WAL position.
+    /// The WAL position.
     pub wal: Lsn,
     /// How old its record is, milliseconds since it arrived here.
     pub age_ms: u64,
@@ -332,15 +332,15 @@ pub struct EdgeRow {
     pub subscriber: NodeId,
     /// The provider.
     pub provider: NodeId,
-    /// What the subscriber reports.
+    /// The state that the subscriber reports.
     pub state: EdgeState,
-    /// What it should be.
+    /// The desired state.
     pub desired: EdgeState,
     /// Milliseconds from commit to arrival, by heartbeat.
     pub lag_ms: Option<i64>,
     /// Why the state is what it is, where that needs an explanation.
     pub detail: String,
-    /// What helps, on the subscriber; empty where nothing has to be done.
+    /// The remedy, to be run on the subscriber; empty if none is needed.
     #[serde(default)]
     pub command: String,
     /// How far the subscriber has applied the provider's WAL.
@@ -362,7 +362,7 @@ pub struct EdgeRow {
     pub age_ms: u64,
     /// Bytes of WAL the provider retains for this edge, where the reporting node is the provider.
     pub retained_bytes: Option<u64>,
-    /// What it may retain before the slot is given up, where the reporting node is the provider.
+    /// The WAL that the slot may retain before it is dropped, if the reporting node is the provider.
     #[serde(default)]
     pub budget_bytes: Option<u64>,
     /// Seconds until the provider's disk is full if the edge goes on retaining as it does; `None`
@@ -388,16 +388,16 @@ pub struct ClocksReport {
     pub strict: bool,
     /// The clocks that a majority contradicts.
     pub odd: BTreeSet<NodeId>,
-    /// What was measured, each pair by both its nodes.
+    /// The measurements. Both nodes of a pair measure it.
     pub rows: Vec<ClockRow>,
 }
 
-/// What one node has measured of another's clock.
+/// One node's measurement of another's clock.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClockRow {
-    /// Who has measured.
+    /// The measuring node.
     pub from: NodeId,
-    /// Whose clock.
+    /// The measured node.
     pub to: NodeId,
     /// How far that clock is ahead, microseconds.
     pub offset_us: i64,
@@ -416,7 +416,7 @@ pub struct ClockRow {
 pub struct TablesReport {
     /// Tables that are replicated.
     pub replicated: Vec<String>,
-    /// Those of them that are different on some nodes: their rows can't be compared.
+    /// The tables whose structure differs between nodes: their rows can't be compared.
     #[serde(default)]
     pub differing: Vec<String>,
     /// Tables without a primary key while a member lacks the module: only INSERT and TRUNCATE are replicated, and rows aren't compared.
@@ -427,7 +427,7 @@ pub struct TablesReport {
     pub other_schema: Vec<String>,
     /// Tables that will be, and what they wait for.
     pub waiting: Vec<TableWaiting>,
-    /// What this node has for itself.
+    /// The objects that aren't replicated.
     #[serde(default)]
     pub unreplicated: Vec<Unreplicated>,
 }
@@ -448,7 +448,7 @@ pub struct TableWaiting {
     pub reason: String,
 }
 
-/// Something that is waited for.
+/// An awaited condition.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct WaitingOn {
     /// A stable word for programs: "peers", "promise", "postgres", "slot", "clock".
@@ -468,12 +468,12 @@ impl WaitingOn {
     }
 }
 
-/// Something somebody should know.
+/// A problem or notice for the operator.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Finding {
     /// How serious; `Health::Ok` is a remark.
     pub severity: Health,
-    /// What it is about.
+    /// The finding's stable code.
     pub code: ReportedCode,
     /// In words.
     pub text: String,
@@ -486,9 +486,9 @@ pub struct Finding {
 pub struct FoundingReport {
     /// How many nodes found the cluster.
     pub expect: u16,
-    /// Who is there, by name.
+    /// The names of the nodes that are present.
     pub present: Vec<String>,
-    /// Who is missing: addresses that don't answer.
+    /// The addresses that don't answer.
     pub missing: Vec<String>,
     /// Since when founding is tried.
     pub since: Wall,

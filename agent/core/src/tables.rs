@@ -1,4 +1,4 @@
-//! Which tables may be replicated: those that every ready member has, with the same structure.
+//! Decides which tables may be replicated: those that every ready member has, with the same structure.
 //!
 //! One node ahead of the others would stop their whole stream: pglogical's apply worker fails on
 //! a row for a table it does not have, and retries for ever.
@@ -32,7 +32,7 @@ impl Catalog {
     }
 }
 
-/// What is to be done about tables.
+/// The planned changes of the replicated tables.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct TablePlan {
     /// Tables to put into the replication set now.
@@ -135,7 +135,7 @@ fn comparable_catalogs(
     others.iter().map(one).collect()
 }
 
-/// What the other members say of one table.
+/// Compares one table with the other members' catalogues.
 fn compare_with_members(
     table: &TableFacts,
     others: &BTreeMap<NodeId, Fact<Catalog>>,

@@ -1,5 +1,4 @@
-//! What a database holds and pglogical doesn't replicate: each node has its own. `status` names it, and
-//! `verify` never calls it equal.
+//! Objects that aren't replicated: each node has its own. `status` names it, and `verify` never calls it equal.
 //!
 //! Must not know how it is found.
 
@@ -111,7 +110,7 @@ impl UnreplicatedKind {
         }
     }
 
-    /// What one of them is called, and several.
+    /// The kind's name in the singular and the plural.
     fn nouns(self) -> (&'static str, &'static str) {
         match self {
             UnreplicatedKind::NoPrimaryKey => (
@@ -163,7 +162,7 @@ impl UnreplicatedKind {
         }
     }
 
-    /// What brings the one with this name to the other nodes, where something does.
+    /// The command that replicates the named object, if there is one.
     #[must_use]
     pub fn command(self, name: &str) -> Option<String> {
         match self {

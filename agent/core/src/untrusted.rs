@@ -8,7 +8,7 @@ use crate::unreplicated::abbreviate_names;
 /// How many are named; the command's output shows the next ones when these are corrected.
 const NAMED_MAX: usize = 3;
 
-/// What helps, for one or all of them.
+/// The remedy for untrusted code.
 pub const REMEDY: &str = "pgaa-agent node restart where the server module is outdated; else call it from \
                           a function of the table's owner; or \
                           security.trust_table_owners = true on every node";

@@ -1,4 +1,4 @@
-//! What waits while members run an agent that replicates no schema changes and roles.
+//! Defers features while members run an agent that replicates no schema changes and roles.
 //!
 //! Such a member lacks our replicated tables, and a row of one of them would stop its stream. Must not know how a
 //! database is migrated.

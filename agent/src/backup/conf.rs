@@ -31,7 +31,7 @@ pub enum BackupConfError {
         list_paths(files)
     )]
     NoSecret {
-        /// Which secret.
+        /// The secret's description.
         what: &'static str,
         /// Where it was looked for.
         files: Vec<PathBuf>,
@@ -39,7 +39,7 @@ pub enum BackupConfError {
     /// A secret can't be one.
     #[error("{} holds no {what}: it has to be one line of text", file.display())]
     BadSecret {
-        /// Which secret.
+        /// The secret's description.
         what: &'static str,
         /// In which file.
         file: PathBuf,
@@ -121,7 +121,7 @@ fn render_config(
     lines.add("compress-type", &backup.compress);
     lines.add("process-max", &backup.processes.to_string());
     lines.add("lock-path", &directory.join("lock").to_string_lossy());
-    // Its words go to whoever has started it: this agent, or the server's log.
+    // pgBackRest's output goes to its caller: this agent, or the server's log.
     lines.add("log-level-file", "off");
     lines.add("log-level-console", "off");
     lines.add("log-level-stderr", "warn");
@@ -231,7 +231,7 @@ fn of_repository(
     Ok(())
 }
 
-/// What goes into the file for the secret: mostly itself, sometimes the name of its file.
+/// The secret's value in the file: usually the secret itself, sometimes its path.
 fn repository_key(
     backup: &BackupSettings,
     repository: &Repository,

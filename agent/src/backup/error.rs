@@ -1,4 +1,4 @@
-//! What can go wrong with pgBackRest, by its own codes (its `error.yaml`), each with what helps.
+//! pgBackRest's errors, by the codes in its `error.yaml`, each with a remedy.
 
 use super::version::Unfit;
 use std::io;
@@ -12,7 +12,7 @@ pub enum BackupError {
     /// The program can't be run.
     #[error("{} can't be run: apt install pgbackrest, or set backup.pgbackrest", program.display())]
     Program {
-        /// Which program.
+        /// The program's name.
         program: PathBuf,
         /// Why not.
         source: io::Error,
@@ -23,7 +23,7 @@ pub enum BackupError {
     /// It did not end.
     #[error("pgbackrest {command} did not end within {} s", within.as_secs())]
     Slow {
-        /// Which command.
+        /// The pgBackRest command.
         command: String,
         /// How long it was given.
         within: Duration,
@@ -31,24 +31,24 @@ pub enum BackupError {
     /// It ran, and said no.
     #[error("pgbackrest {command}: {text} [{code}]; {}", cause.remedy())]
     Refused {
-        /// Which command.
+        /// The pgBackRest command.
         command: String,
-        /// Its code.
+        /// pgBackRest's error code.
         code: i32,
-        /// What that means.
+        /// The class of the error.
         cause: Cause,
-        /// Its words, without secrets: it hides them itself.
+        /// The error message, in which pgBackRest hides secrets.
         text: String,
     },
     /// It was ended from outside.
     #[error("pgbackrest {command} was ended by signal {signal}")]
     Ended {
-        /// Which command.
+        /// The pgBackRest command.
         command: String,
         /// By which signal.
         signal: i32,
     },
-    /// Its answer isn't what its documentation says.
+    /// The output doesn't match pgBackRest's documentation.
     #[error("pgBackRest's output can't be parsed: {0}; upgrade pgaa-agent")]
     InvalidOutput(String),
     /// The repository has no WAL of this stanza.
@@ -74,7 +74,7 @@ impl BackupError {
         }
     }
 
-    /// What it means, where pgBackRest has said.
+    /// The class of the error, if pgBackRest has reported one.
     #[must_use]
     pub fn cause(&self) -> Option<Cause> {
         match self {
@@ -89,14 +89,14 @@ impl BackupError {
     }
 }
 
-/// What kind of refusal it is.
+/// The class of the error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Cause {
     /// Another pgBackRest is at work on this stanza here.
     Busy,
     /// The repository can't be reached.
     Unreachable,
-    /// Its certificate isn't one that we trust.
+    /// The repository's certificate isn't trusted.
     Certificate,
     /// It refuses us.
     Denied,
@@ -106,20 +106,20 @@ pub enum Cause {
     Configuration,
     /// The repository is encrypted with another pass phrase, or not at all.
     Cipher,
-    /// What should be in the repository isn't.
+    /// An expected file is missing from the repository.
     Missing,
     /// The server can't be asked, or isn't set up.
     Server,
     /// WAL doesn't arrive.
     Archiving,
-    /// What lies there is another cluster's, or differs.
+    /// The repository's contents belong to another cluster, or differ.
     Mismatch,
-    /// Something else.
+    /// Any other error.
     Other,
 }
 
 impl Cause {
-    /// What a code means, with the words beside it: codes are coarse.
+    /// Classifies an error. pgBackRest's codes are coarse, so this also reads its message.
     #[must_use]
     pub fn of(code: i32, text: &str) -> Cause {
         let says = |word: &str| text.contains(word);
@@ -160,7 +160,7 @@ impl Cause {
         }
     }
 
-    /// What helps.
+    /// The remedy.
     #[must_use]
     pub fn remedy(self) -> &'static str {
         match self {

@@ -1,4 +1,4 @@
-//! What `info --output=json` and `repo-ls --output=json` print.
+//! Parses the output of `info --output=json` and `repo-ls --output=json`.
 //!
 //! Fields that are missing, or of another type than documented, are an error and never a guess.
 
@@ -24,12 +24,12 @@ const NOTE_ANCESTORS: &str = "ancestors";
 /// The note with the `[restore]` section that has founded the mesh.
 const NOTE_RESTORE: &str = "restore-request";
 
-/// What a backup is annotated with.
+/// A backup's annotations.
 #[derive(Debug, Clone)]
 pub struct BackupNotes {
     /// The node's name.
     pub node: String,
-    /// Its mesh.
+    /// The mesh.
     pub mesh: MeshLabel,
     /// The start of the gap that it ends.
     pub gap_since: Option<Wall>,

@@ -1,4 +1,4 @@
-//! What `backup list` shows, by mesh.
+//! The data of `backup list`, by mesh.
 
 use pgaa_core::backup::Stanza;
 use pgaa_core::backup::coverage::Restorable;
@@ -7,12 +7,12 @@ use pgaa_core::backup::repository::StanzaContents;
 use pgaa_core::ids::ClusterId;
 use serde::{Deserialize, Serialize};
 
-/// What a repository holds.
+/// A repository's contents.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Listing {
-    /// Those of all meshes.
+    /// The stanzas of all meshes.
     pub stanzas: Vec<StanzaContents>,
-    /// What can be restored without naming a mesh.
+    /// The spans that can be restored without naming a mesh.
     #[serde(flatten)]
     pub restorable: Restorable,
     /// The oldest first. An agent of 0.2.0 sends none.
@@ -23,15 +23,15 @@ pub struct Listing {
 /// One mesh in the repository.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ListedMesh {
-    /// What `--mesh` takes.
+    /// The ID that `--mesh` takes.
     pub id: ClusterId,
-    /// What it is to this node's mesh.
+    /// The relation to this node's mesh.
     pub relation: MeshRelation,
     /// The meshes that it was restored from.
     pub ancestors: Vec<ClusterId>,
-    /// Its stanzas.
+    /// The stanzas.
     pub stanzas: Vec<Stanza>,
-    /// What can be restored from them.
+    /// The spans that these stanzas can restore.
     #[serde(flatten)]
     pub restorable: Restorable,
 }

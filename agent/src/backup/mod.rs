@@ -93,8 +93,8 @@ impl PgBackRest {
         own.write_config(None).map(|_| own)
     }
 
-    /// Writes the configuration file, for this node's stanza where it is known. Says whether it
-    /// changed. Secrets are read anew each time, so that a new one is taken up without a restart.
+    /// Writes the configuration file, for this node's stanza where it is known. Says whether it changed. Secrets are
+    /// read each time, so a new one takes effect without a restart.
     pub fn write_config(&self, own: Option<&Stanza>) -> Result<bool, BackupConfError> {
         conf::write_if_changed(&self.settings, own, &self.directory, &self.config_file())
     }
@@ -111,8 +111,8 @@ impl PgBackRest {
         Ok(version)
     }
 
-    /// What all nodes have in the repository, or one stanza. Stanzas that aren't ours are left
-    /// out. `archived_at` isn't looked up: see [`PgBackRest::archived_at`].
+    /// Lists the backups of all nodes, or of one stanza. Stanzas that aren't ours are left out. `archived_at` isn't
+    /// looked up: see [`PgBackRest::archived_at`].
     pub async fn info(&self, stanza: Option<&Stanza>) -> Result<Vec<StanzaContents>, BackupError> {
         let mut options = vec!["--output=json".to_owned()];
         options.extend(stanza.map(stanza_option));
@@ -192,7 +192,7 @@ impl PgBackRest {
             "--start-fast".to_owned(),
             // A restored server has no subscriptions.
             "--exclude=pgaa_spool".to_owned(),
-            // Of the files, each with its share of the whole, when it has been copied.
+            // This logs each copied file, with the percentage that is done.
             "--log-level-stderr=detail".to_owned(),
         ];
         options.extend(notes.options());
@@ -255,13 +255,13 @@ impl PgBackRest {
         self.remove_coverage(former).await
     }
 
-    /// What `archive_command` is on the owner.
+    /// The owner's `archive_command`.
     #[must_use]
     pub fn archive_command(&self, own: &Stanza) -> String {
         format!("{} archive-push %p", self.command_prefix(own))
     }
 
-    /// What `restore_command` is where this stanza's WAL is replayed.
+    /// The `restore_command` that replays this stanza's WAL.
     #[must_use]
     pub fn restore_command(&self, stanza: &Stanza) -> String {
         format!("{} archive-get %f %p", self.command_prefix(stanza))

@@ -19,23 +19,23 @@ use tokio::time::timeout;
 /// A description of ten thousand backups stays below it.
 const OUTPUT_BYTES_MAX: u64 = 64 << 20;
 
-/// What is kept of an error's words.
+/// The maximum length of an error message.
 const WORDS_BYTES_MAX: usize = 600;
 
 /// A line of its log is a path and some numbers.
 const LINE_BYTES_MAX: u64 = 16_384;
 
-/// What it gets of the machine.
+/// The program's processor and I/O priority.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Priority {
     /// As much as others.
     Usual,
-    /// What others leave: copying a database must not be felt by those who use it.
+    /// A low priority, so that copying a database doesn't slow its users.
     Low,
 }
 
-/// What `nice` and `ionice` are told for [`Priority::Low`]: far behind, but not never. With the
-/// idle class a busy machine would never finish a backup.
+/// The arguments of `nice` and `ionice` for [`Priority::Low`]: low, but without starvation. With the idle class a busy
+/// machine would never finish a backup.
 const LOW: [&str; 7] = ["-n", "10", "ionice", "-c", "2", "-n", "7"];
 
 /// One command.
@@ -43,15 +43,15 @@ const LOW: [&str; 7] = ["-n", "10", "ionice", "-c", "2", "-n", "7"];
 pub struct Invocation<'a> {
     /// pgBackRest.
     pub program: &'a Path,
-    /// Its configuration file.
+    /// The configuration file.
     pub config: &'a Path,
     /// The command and its arguments.
     pub arguments: &'a [&'a str],
     /// Options. No secrets: everybody on the machine can read them.
     pub options: &'a [String],
-    /// What it gets of the machine.
+    /// The program's processor and I/O priority.
     pub priority: Priority,
-    /// Its standard input, which it keeps open. Only `repo-put` reads it.
+    /// The standard input, which it keeps open. Only `repo-put` reads it.
     pub held: Option<File>,
 }
 
@@ -96,19 +96,19 @@ impl Invocation<'_> {
     }
 }
 
-/// What it said.
+/// The program's output.
 #[derive(Debug)]
 pub struct ProgramOutput {
-    /// Its standard output.
+    /// The standard output.
     pub stdout: String,
-    /// Its first complaint about the configuration file, such as an option that it has ignored.
+    /// The first complaint about the configuration file, such as an option that it has ignored.
     pub config_warning: Option<String>,
 }
 
 /// A file of a running backup or restore has been copied.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CopyProgress {
-    /// Which file.
+    /// The file's path.
     pub file: String,
     /// How much of the whole is done, hundredths of a percent.
     pub done: u32,
@@ -234,7 +234,7 @@ async fn read_stderr(
 /// How a line begins that belongs to the one before it.
 const SET_IN: &str = "      ";
 
-/// What its log says of a failure.
+/// The error that pgBackRest has logged.
 #[derive(Debug, Default)]
 struct LoggedError {
     config_warning: Option<String>,
@@ -252,7 +252,7 @@ impl LoggedError {
             self.config_warning.get_or_insert_with(|| line.to_owned());
         }
         if let Some((_, rest)) = line.split_once("ERROR: [") {
-            // The first is the cause; what follows tells that the command is given up.
+            // The first error is the cause; the rest only says that the command is aborted.
             self.open = self.code.is_none();
             if let (true, Some((code, words))) = (self.open, rest.split_once("]: ")) {
                 self.code = code.parse().ok();
@@ -262,7 +262,7 @@ impl LoggedError {
             self.open = false;
         } else if self.open {
             let line = line.trim_start();
-            // What HTTP has said word by word follows: it helps those who look into the log.
+            // The raw HTTP response follows, which is only useful in the log.
             self.open = !line.starts_with("***");
             if self.open && !line.starts_with("HINT:") {
                 self.add(line);

@@ -1,4 +1,4 @@
-//! Which pgBackRest this is, and what an old one must not be trusted with.
+//! pgBackRest's version, and the features that old ones can't be trusted with.
 //!
 //! Not relied on in any version: `archive-push-queue-max`, which before 2.59 isn't enforced when
 //! archiving fails. What may wait for the repository is bounded by the agent itself.

@@ -27,7 +27,7 @@ pub async fn run_act(global: &Global, act: Act, output: Output) -> Result<Exit, 
 /// A file with a CA has a few kilobytes.
 const CA_BYTES_MAX: u64 = 64 * 1024;
 
-/// What a file with a CA contains. The agent may not be able to read it.
+/// Reads a CA's file. The agent may not be able to read it.
 pub fn ca_text(file: &Path) -> Result<CaText, CommandFailure> {
     let mut text = Zeroizing::new(String::new());
     let read = File::open(file)
@@ -74,7 +74,7 @@ pub async fn run_token(global: &Global, command: TokenCommand) -> Result<Exit, C
             machines: Machines(machines),
             output,
         } => {
-            // 0 stands for no wish on the way to the agent, which refuses what is too short.
+            // In the request, 0 means the default. The agent refuses a time that is too short.
             let ttl = ttl.map(|ttl| ttl.max(Duration::from_secs(1)));
             run_act(global, Act::TokenCreate { ttl, machines }, output.output).await
         }

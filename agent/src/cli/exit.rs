@@ -11,9 +11,9 @@ use std::process::ExitCode;
 pub enum Exit {
     /// All is well.
     Ok = 0,
-    /// It works, and something needs a look; or an act was refused.
+    /// The node works but needs attention, or a command was refused.
     Degraded = 1,
-    /// Something needs somebody now.
+    /// An operator has to act now.
     Critical = 2,
     /// The agent can't be reached.
     Unreachable = 3,
@@ -48,7 +48,7 @@ impl From<Health> for Exit {
 pub struct CommandFailure {
     /// The code it ends with.
     pub exit: Exit,
-    /// What is said on standard error, with the next step; nothing when empty.
+    /// The message for standard error, with the next step. It may be empty.
     pub text: String,
 }
 

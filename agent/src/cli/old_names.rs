@@ -54,7 +54,7 @@ fn rewrite_arguments(
     {
         return None;
     }
-    // What each argument becomes.
+    // The replacement of each argument.
     let mut parts: Vec<Vec<OsString>> = arguments.iter().map(|one| vec![one.clone()]).collect();
     words.iter().for_each(|at| parts[*at].clear());
     let command = &mut parts[*words.first()?];
@@ -78,7 +78,7 @@ fn split_name(name: &str) -> (Vec<&str>, Option<&str>) {
     (words, flag)
 }
 
-/// What replaces `argument` if it is the flag `old`. A flag without a successor takes no value:
+/// The replacement of `argument`, if it is the flag `old`. A flag without a successor takes no value:
 /// `--write-back=false` must stay an error.
 fn replace_flag(argument: &OsStr, old: &str, new: Option<&str>) -> Option<Vec<OsString>> {
     let value = argument.as_bytes().strip_prefix(old.as_bytes())?;

@@ -13,7 +13,7 @@ use serde::Deserialize;
 use serde_json::json;
 use std::time::Duration;
 
-/// What to show of a report.
+/// The part of a report to show.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReportView {
     /// All of it.

@@ -1,4 +1,4 @@
-//! What is known of standard output: its width, and whether colour is wanted.
+//! The properties of standard output: its width, and whether colour is wanted.
 
 use super::render::Page;
 use jiff::tz::TimeZone;

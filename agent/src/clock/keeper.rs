@@ -1,5 +1,4 @@
-//! Will a program on this machine keep its clock right? Looks at files alone: at the first boot
-//! nothing runs yet.
+//! Will a program on this machine keep its clock right? It only reads files: at the first boot nothing runs yet.
 
 use std::fmt;
 use std::fs;
@@ -54,7 +53,7 @@ const UNITS: [&str; 3] = [
     "usr/lib/systemd/system",
 ];
 
-/// What is missing for the clock to be kept.
+/// The reason why nothing synchronises the clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MissingTimeService {
     /// There is no time daemon.
@@ -86,7 +85,7 @@ impl fmt::Display for MissingTimeService {
     }
 }
 
-/// What is missing below `root`, if anything is.
+/// Returns the missing part of a time service below `root`, if any.
 #[must_use]
 pub fn missing_time_service(root: &Path) -> Option<MissingTimeService> {
     let installed = || DAEMONS.iter().filter(|daemon| daemon.is_installed(root));

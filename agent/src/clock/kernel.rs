@@ -41,7 +41,7 @@ fn to_report(state: libc::c_int, timex: &libc::timex) -> SourceReport {
     SourceReport {
         source: ClockSource::Kernel,
         follows,
-        // What remains to be added to the clock: a positive remainder is a clock behind.
+        // The offset is the remaining correction, so it is positive for a clock that is behind.
         offset_s: -(timex.offset as f64) * unit_s,
         root_delay_s: 0.0,
         root_dispersion_s: timex.maxerror as f64 * 1e-6,

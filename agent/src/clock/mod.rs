@@ -79,7 +79,7 @@ impl Clocks {
         narrowest_reading(|| self.bracket(), |instants| instants.error_us.into())
     }
 
-    /// The wall clock between two looks at the raw one.
+    /// Reads the wall clock between two readings of the raw one.
     fn bracket(&self) -> Instants {
         let before_us = read_us(ClockId::CLOCK_MONOTONIC_RAW);
         let wall_us = self.wall_us();

@@ -72,7 +72,7 @@ pub fn parse_report(text: &str) -> Result<SourceReport, ProgramError> {
     Ok(SourceReport {
         source: ClockSource::NtpdRs,
         follows: stratum < STRATUM_NONE && !unanswered.is_empty(),
-        // What the source is ahead by: then this clock is behind.
+        // The offset is positive if the source is ahead, and so this clock is behind.
         offset_s: offset.map_or(0.0, |(_, offset)| -offset),
         root_delay_s: first_value(text, "ntp_system_root_delay_seconds")?,
         root_dispersion_s: first_value(text, "ntp_system_root_dispersion_seconds")?,

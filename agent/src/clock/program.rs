@@ -1,4 +1,4 @@
-//! Runs a program that tells of the clock. It can be missing, slow, broken or endless.
+//! Runs a program that reports on the clock. It can be missing, slow, broken or endless.
 
 use std::io;
 use std::path::Path;
@@ -12,7 +12,7 @@ use tokio::time::timeout;
 /// Each waits up to a second for its daemon and tries again; a hanging one is left.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// What they say has some hundred bytes and as many for each server; more is something else.
+/// The output limit. A real report has a few hundred bytes, and as many for each server.
 const OUTPUT_BYTES_MAX: u64 = 64 * 1024;
 
 /// A source of time could not be asked.
@@ -21,7 +21,7 @@ pub enum ProgramError {
     /// The program can't be run.
     #[error("{program} can't be run")]
     Run {
-        /// Which.
+        /// The program's name.
         program: String,
         /// Why.
         #[source]
@@ -30,15 +30,15 @@ pub enum ProgramError {
     /// It took too long.
     #[error("{program} gave no answer within {} s", REQUEST_TIMEOUT.as_secs())]
     TimedOut {
-        /// Which.
+        /// The program's name.
         program: String,
     },
     /// It ran, and its daemon didn't answer it.
     #[error("{program} printed {output:?}; does its daemon run?")]
     Refused {
-        /// Which.
+        /// The program's name.
         program: String,
-        /// What it said.
+        /// The program's output.
         output: String,
     },
     /// The output isn't what its manual describes.

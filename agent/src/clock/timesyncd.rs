@@ -10,7 +10,7 @@ use pgaa_core::time::Wall;
 use serde::Deserialize;
 use std::path::Path;
 
-/// Its runtime directory, which systemd removes when it stops.
+/// The runtime directory, which systemd removes when it stops.
 const RUNS: &str = "/run/systemd/timesync";
 
 /// The one question, with one answer. Nobody is started to give it.
@@ -120,7 +120,7 @@ pub fn parse_report(text: &str, now: Wall) -> Result<SourceReport, ProgramError>
         })
 }
 
-/// What follows from an answer; `None` where its times can't be.
+/// Derives a report from a server's answer; `None` if its times are impossible.
 fn report_from_message(message: &Message, now: Wall) -> Option<SourceReport> {
     let Message(leap, _, _, stratum, _, root_delay, root_dispersion, ..) = *message;
     let Message(.., sent, received, answered, arrived, _, _, jitter) = *message;
@@ -138,7 +138,7 @@ fn report_from_message(message: &Message, now: Wall) -> Option<SourceReport> {
     Some(SourceReport {
         source: ClockSource::Timesyncd,
         follows: leap != NOT_SYNCHRONIZED && STRATA.contains(&stratum),
-        // What the server is ahead by: then this clock is behind.
+        // The offset is positive if the source is ahead, and so this clock is behind.
         offset_s: -(there.checked_add(back)? as f64) / 2.0 * 1e-6,
         root_delay_s: of(root_delay) + round_trip as f64 * 1e-6,
         root_dispersion_s: of(root_dispersion) + of(jitter) + age_s * DRIFT,

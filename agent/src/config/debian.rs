@@ -6,7 +6,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Which major version of PostgreSQL a distribution has.
+/// The major version of PostgreSQL in each distribution.
 const VERSIONS: [(&str, &str); 5] = [
     ("debian-12", "15"),
     ("debian-13", "17"),
@@ -35,9 +35,9 @@ pub struct DebianCluster {
     pub version: String,
     /// Where its postgresql.conf lies.
     pub config_dir: PathBuf,
-    /// Its `data_directory`.
+    /// The `data_directory`.
     pub data_dir: PathBuf,
-    /// Its `port`, where the file sets one.
+    /// The `port`, where the file sets one.
     pub port: Option<u16>,
 }
 

@@ -41,7 +41,7 @@ pub struct Parameter {
     pub origin: SettingOrigin,
 }
 
-/// What a fragment sets, and what is wrong with it.
+/// A fragment's settings and problems.
 #[derive(Debug, Default)]
 pub struct Fragment {
     /// Keys that are set well.
@@ -155,8 +155,8 @@ impl File<'_> {
         }
     }
 
-    /// What is wrong with the syntax. The parser calls a repeated section and a repeated key "duplicate key",
-    /// and doesn't say which.
+    /// Describes a syntax error. The parser calls a repeated section and a repeated key "duplicate key", and doesn't
+    /// say which.
     fn syntax_error(&self, error: &toml_edit::TomlError) -> String {
         let message = error
             .message()

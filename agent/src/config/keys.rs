@@ -13,11 +13,11 @@ pub use backup::REPOSITORIES;
 /// The section whose keys are PostgreSQL's parameters. It is not in the table.
 pub const PARAMETERS: &str = "parameters";
 
-/// What that section is for.
+/// The documentation of the section `[parameters]`.
 pub const PARAMETERS_DOC: &str = "PostgreSQL's parameters, such as shared_buffers or pg_stat_statements.max. They override \
     postgresql.conf. Lists of libraries are added to those that are loaded anyway.";
 
-/// What type of value a key takes.
+/// The type of the key's value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum KeyKind {
     /// A string.
@@ -62,7 +62,7 @@ fn quoted_list(words: &[&str]) -> String {
         .join(", ")
 }
 
-/// What holds when nobody sets the key.
+/// The value of a key that isn't set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Default {
     /// It must be set.
@@ -86,13 +86,13 @@ pub enum Default {
 pub struct ConfigKey {
     /// "section.key"
     pub name: &'static str,
-    /// Its type.
+    /// The type of the key's value.
     pub kind: KeyKind,
-    /// What holds when nobody sets it.
+    /// The value of a key that isn't set.
     pub default: Default,
     /// A value for the sample file, in TOML.
     pub example: &'static str,
-    /// What it is for; one line of the sample file and the manual page a sentence.
+    /// The key's documentation. Each sentence is a line in the sample file and the manual page.
     pub doc: &'static str,
 }
 

@@ -32,11 +32,11 @@ use std::path::Path;
 /// A configuration that holds.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Loaded {
-    /// What the agent works with.
+    /// The validated settings.
     pub settings: Settings,
-    /// What is odd, but allowed.
+    /// Warnings about unusual but valid values.
     pub warnings: Vec<ConfigProblem>,
-    /// What the settings were made from.
+    /// The merged layers from which the settings come.
     pub merged: Merged,
     /// The mesh's layer in it.
     pub mesh: MeshConfig,

@@ -1,4 +1,4 @@
-//! What is wrong with a configuration, and where.
+//! A configuration problem, with its location.
 //!
 //! All problems are collected before anything is said: a person who has to run the check once
 //! for each mistake stops to run it.
@@ -11,7 +11,7 @@ use std::path::PathBuf;
 pub enum SettingOrigin {
     /// A file; the line counts from 1, 0 stands for the file as a whole.
     File {
-        /// Which.
+        /// The file's path.
         path: PathBuf,
         /// Where in it.
         line: usize,
@@ -43,7 +43,7 @@ pub struct ConfigProblem {
     pub origin: SettingOrigin,
     /// With which key; empty when it is the file as a whole.
     pub key: String,
-    /// What is wrong, and the next step.
+    /// The problem, and the next step.
     pub text: String,
 }
 

@@ -14,7 +14,7 @@ use std::time::Duration;
 /// Everything the agent was told, checked.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
-    /// What decisions rest on.
+    /// The settings that the core's decisions depend on.
     pub policy: Policy,
     /// This node.
     pub node: NodeSettings,
@@ -49,7 +49,7 @@ pub struct Settings {
     pub rotate_keys: Option<Duration>,
     /// The backups.
     pub backup: BackupSettings,
-    /// What new machines restore.
+    /// The backup that new machines restore.
     pub restore: RestoreSettings,
     /// Where files are kept.
     pub paths: PathSettings,
@@ -141,8 +141,7 @@ pub struct PostgresSettings {
 pub struct NetworkSettings {
     /// `network.listen`: the address gRPC and gossip listen on.
     pub listen: IpAddr,
-    /// `network.advertise`: the address others are told; found from the route to the first peer
-    /// when unset.
+    /// `network.advertise`: the address that peers use; found from the route to the first peer when unset.
     pub advertise: Option<IpAddr>,
     /// `network.grpc_port` (TCP).
     pub grpc_port: u16,
@@ -158,7 +157,7 @@ pub struct NetworkSettings {
     pub names: BTreeSet<String>,
     /// The host's name, if a certificate can have it.
     pub host_name: Option<String>,
-    /// `network.drain_s`: how long load balancers are told to avoid this node before it refuses connections.
+    /// `network.drain_s`: how long load balancers are turned away before this node refuses connections.
     pub drain: Duration,
     /// `network.profile`
     pub profile: NetworkProfile,
@@ -215,7 +214,7 @@ impl PathSettings {
         self.run_dir.join("agent.sock")
     }
 
-    /// What the database held before a resynchronisation, and changes that were never sent.
+    /// The directory for exports: the database before a resynchronisation, and changes that were never sent.
     #[must_use]
     pub fn exports_dir(&self) -> PathBuf {
         self.state_dir.join("exports")

@@ -1,6 +1,6 @@
 //! Stage three: merged inputs become validated settings, or a list of everything that is wrong.
 //!
-//! Every check looks at all keys, also after a failure, so that one run names all problems.
+//! Every check covers all keys, also after a failure, so that one run names all problems.
 
 mod access_rules;
 mod backup;
@@ -31,7 +31,7 @@ const REPLACE_AFTER_MIN_S: u64 = 10;
 /// The longest path of a Unix socket, bytes (`sun_path` without its final zero).
 const SOCKET_PATH_BYTES_MAX: usize = 107;
 
-/// What defaults depend on, beside the configuration.
+/// The facts of the machine that defaults depend on.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MachineFacts {
     /// The root of the file system in which PostgreSQL is looked for ("/").
@@ -42,7 +42,7 @@ pub struct MachineFacts {
     pub credentials_dir: Option<PathBuf>,
 }
 
-/// Checks everything. Problems of the earlier stages are handed in, so that all are told at once.
+/// Checks everything. It takes the problems of the earlier stages, so that all are reported at once.
 pub fn validate_settings(
     merged: &Merged,
     surroundings: &MachineFacts,
@@ -98,7 +98,7 @@ impl Check<'_> {
 
     /// Required keys that nobody set. One that was set wrongly, or misspelt, has been told of.
     fn check_required(&mut self) {
-        // What an unreadable file sets can't be known, so nothing is known to be missing either.
+        // An unreadable file may set anything, so no key is known to be missing.
         if self.problems.iter().any(|problem| problem.key.is_empty()) {
             return;
         }

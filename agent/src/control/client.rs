@@ -68,7 +68,7 @@ pub enum ClientError {
     /// It answered with an error.
     #[error("the agent's answer: {text}")]
     Answered {
-        /// What it says.
+        /// The agent's message.
         text: String,
     },
     /// The connection broke, or the answer makes no sense.

@@ -1,4 +1,4 @@
-//! What an operator can ask about settings and restarts. It travels as JSON.
+//! Operators' requests about settings and restarts. It travels as JSON.
 
 use crate::config::mesh::Edit;
 use pgaa_core::ids::NodeId;
@@ -34,12 +34,12 @@ pub enum ConfigAct {
 /// How far a member has applied the settings.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberConfig {
-    /// Who.
+    /// The node's ID.
     pub node: NodeId,
-    /// Its name.
+    /// The node's name.
     pub name: String,
     /// Does gossip reach it? Then a missing answer may only be a restart of its agent.
     pub is_up: bool,
-    /// Its answer, or why there is none.
+    /// The answer, or why there is none.
     pub applied: Result<AppliedConfig, String>,
 }

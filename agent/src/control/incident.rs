@@ -1,4 +1,4 @@
-//! What an operator asks about incidents, and its form on the wire.
+//! Operators' requests about incidents, and their wire format.
 
 use pgaa_core::rows::RowValues;
 use pgaa_proto::v1 as wire;
@@ -18,7 +18,7 @@ pub enum IncidentAct {
     DecideAll(Decision, IncidentGroup),
 }
 
-/// What is done about each incident of a group.
+/// The decision for each incident of a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Decision {
     /// As [`IncidentAct::Accept`].

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use thiserror::Error;
 use tokio::net::UnixListener;
 
-/// Who a socket is for.
+/// The users that may use a socket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum SocketAccess {
     /// Everything, for root and the agent's own user.
@@ -33,16 +33,16 @@ pub enum SocketError {
         /// The socket.
         path: PathBuf,
     },
-    /// Something else lies there.
+    /// The path exists, and is not a socket.
     #[error("{} is not a socket; move it away", path.display())]
     NotASocket {
-        /// What is in the way.
+        /// The path concerned.
         path: PathBuf,
     },
     /// The file system refused.
     #[error("cannot {verb} the socket {}", path.display())]
     Io {
-        /// What was tried.
+        /// The failed operation.
         verb: &'static str,
         /// With which file.
         path: PathBuf,

@@ -31,7 +31,7 @@ use zeroize::Zeroizing;
 /// The group whose members may read the status.
 pub const READERS_GROUP: &str = "pgaa";
 
-/// What the control sockets are a way into.
+/// The agent behind the control sockets.
 #[tonic::async_trait]
 pub trait ControlHost: Send + Sync + 'static {
     /// The newest report, and each one after it.
@@ -63,7 +63,7 @@ impl fmt::Debug for CaText {
     }
 }
 
-/// What an operator can ask for.
+/// An operator's command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Act {
     /// Mint a join token.
@@ -84,14 +84,14 @@ pub enum Act {
     SequencesList,
     /// Give each node its own values of sequences.
     SequencesFix {
-        /// These; all that need it when empty.
+        /// The sequences to change; if empty, all that need it.
         sequences: Vec<String>,
         /// Only tell what would be done.
         dry_run: bool,
     },
     /// Tell the newest schema changes of all nodes.
     SchemaLog {
-        /// So many.
+        /// The maximum number of entries.
         limit: u32,
     },
     /// Tell what the schema has that can't be replicated well.
@@ -107,7 +107,7 @@ pub enum Act {
     },
     /// Let this node change the schema without a member that is down.
     SchemaAllowWithout {
-        /// Its name or UUID.
+        /// The node's name or UUID.
         node: String,
     },
     /// Drain, and leave the mesh.
@@ -117,11 +117,11 @@ pub enum Act {
     },
     /// Remove a dead node from the mesh for ever.
     Forget {
-        /// Its name or UUID.
+        /// The node's name or UUID.
         node: String,
         /// Although most of the roster is out of reach.
         force: bool,
-        /// Somebody else may know what it knows: the others get new keys.
+        /// The node's secrets may have leaked, so the others get new keys.
         compromised: bool,
     },
     /// Give the cluster new keys.
@@ -143,7 +143,7 @@ pub enum Act {
     Drain,
     /// Make another node the home.
     HomeMove {
-        /// Its name or ID.
+        /// The node's name or UUID.
         node: String,
     },
     /// Found the cluster without the nodes that are missing.
@@ -157,14 +157,14 @@ pub enum Act {
     Incident(IncidentAct),
     /// Decide a conflict that waits for a person.
     DecideConflict {
-        /// Its number, as status shows it.
+        /// The number, as status shows it.
         conflict: i64,
         /// Is the row that came the right one, and not the one that was here?
         apply_remote: bool,
     },
     /// Go past a transaction that can't be applied here.
     SkipTransaction {
-        /// Whose it is, by name or UUID.
+        /// The provider's name or UUID.
         node: String,
         /// The LSN of its commit, or its number.
         transaction: String,
@@ -176,19 +176,19 @@ pub enum Act {
     },
     /// Tell who owns the backups, or have another node own them.
     BackupOwner {
-        /// Its name or UUID.
+        /// The node's name or UUID.
         move_to: Option<String>,
     },
     /// List what the repository of the backups holds.
     BackupList,
     /// Take a backup now.
     BackupRun {
-        /// Which kind.
+        /// The type of backup.
         kind: BackupKind,
     },
-    /// Give up what this node holds, which is set apart, and join anew.
+    /// Discard this quarantined node's data, and join again.
     Rejoin {
-        /// Its name: whoever asks knows whom.
+        /// The node's name, as a confirmation.
         node: String,
     },
 }

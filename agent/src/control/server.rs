@@ -264,7 +264,7 @@ impl Service {
         self.full_access("is read-only")
     }
 
-    /// Conflicts are told with the rows that were changed.
+    /// Conflict reports include the changed rows.
     fn may_read_rows(&self) -> Result<(), Status> {
         self.full_access("shows no contents of rows")
     }

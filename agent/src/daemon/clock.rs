@@ -29,8 +29,8 @@ const MEASURE_PERIOD: Duration = Duration::from_secs(5);
 /// Exchanges in a row with each: the first wakes both ends, the next are quick.
 const BURST: usize = 2;
 
-/// So many others are measured at once. One that is out of reach holds its place for the time of
-/// a call (2 s), once a period.
+/// The number of peers that are measured concurrently. One that is out of reach holds its place for the time of a call
+/// (2 s), once a period.
 const BURSTS_MAX: usize = 16;
 
 /// Between two measurements while this node waits for clocks.
@@ -39,10 +39,10 @@ const WAITING_PERIOD: Duration = Duration::from_secs(1);
 /// Between two attempts to measure those that were never measured.
 const UNMEASURED_PERIOD: Duration = Duration::from_millis(50);
 
-/// Between two looks for a step or a pause; together with the loop, which wakes anyway.
+/// The interval of the check for a step or a pause. It coincides with the loop, which wakes anyway.
 const POLL_PERIOD: Duration = Duration::from_secs(1);
 
-/// What is known of the clock now.
+/// The current measurements of the clock.
 #[must_use]
 pub fn current_view(node: &ClockContext) -> ClockView {
     ClockView {
@@ -196,7 +196,7 @@ fn report_jump(node: &ClockContext, jump: ClockJump) {
     node.cluster.changed.notify_one();
 }
 
-/// Notes which clocks are too far apart, durably, and tells of it once.
+/// Stores which clocks are too far apart, and reports that once.
 pub fn note_distrust(node: &ClockContext, distrust: &mut Distrust, inputs: &Inputs<'_>) {
     let seen = pgaa_core::plan::clock::pair_offsets(inputs);
     let changes = distrust.note_offsets(&seen, node.clocks.wall());

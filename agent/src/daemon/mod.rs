@@ -53,7 +53,7 @@ const HINTS_MAX: usize = 1024;
 /// Before a restart for new settings, so that the command that has caused it gets its answer.
 const ANSWER_TIME: Duration = Duration::from_millis(200);
 
-/// Runs the agent until it is told to stop, and restarts it within this process when its settings change. If it can't start
+/// Runs the agent until a stop signal, and restarts it within this process when its settings change. If it can't start
 /// with them, it returns to the earlier ones. `level` overrides `log.level`.
 pub fn run(
     sources: &Sources,
@@ -306,7 +306,7 @@ fn spawn_workers(tasks: &mut Tasks, node: &DaemonContext) {
     }
 }
 
-/// What speaks in this node's name: not before a member has vouched for it.
+/// Starts the tasks that act in this node's name, once a member has vouched for it.
 fn spawn_member_tasks(tasks: &mut Tasks, node: &DaemonContext) {
     let (hints, hinted) = mpsc::channel::<NodeId>(HINTS_MAX);
     let (agent, for_cluster) = (&node.agent, &node.for_cluster);

@@ -1,4 +1,4 @@
-//! What outlives a restart of the agent for new settings: the signals, and the answers to load balancers.
+//! The state that outlives a restart of the agent for new settings: the signals, and the answers to load balancers.
 //!
 //! Such a restart drops the whole runtime, so that no task of the old agent can act beside the new one. These have a thread and
 //! a runtime of their own.

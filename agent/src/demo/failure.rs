@@ -62,7 +62,7 @@ fn log_section(title: &str, path: &Path, owner: &Owner) -> String {
     format!("---- {title} ({})\n{shown}\n", path.display())
 }
 
-/// What pg_ctl wrote, and the newest plain file of the logging collector.
+/// pg_ctl's log, and the newest plain file of the logging collector.
 fn server_logs(at: &NodeDirectory, owner: &Owner) -> Vec<PathBuf> {
     let data = at.data();
     let files = owner.run_as(|| {

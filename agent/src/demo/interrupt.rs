@@ -8,7 +8,7 @@ use thiserror::Error;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
-/// Somebody wants the demo to end.
+/// A signal has ended the demo.
 #[derive(Debug, Error, Clone, Copy, PartialEq, Eq)]
 #[error("interrupted")]
 pub struct Interrupted;

@@ -18,12 +18,12 @@ use tokio::task::JoinSet;
 /// How long nodes may take to become a mesh: seconds, where a machine isn't very slow.
 const ASSEMBLY_MAX: Duration = Duration::from_secs(180);
 
-/// What all steps need.
+/// The context of all steps.
 #[derive(Clone, Copy)]
 pub struct LaunchContext<'a> {
     /// The demo's directory.
     pub directory: &'a DemoDirectory,
-    /// Who runs the servers and agents.
+    /// The user that runs the servers and agents.
     pub owner: &'a Owner,
     /// Whether somebody wants it to end.
     pub interrupt: &'a Interrupt,
@@ -84,7 +84,7 @@ async fn provision_nodes(plans: &[DemoNodePlan], interrupt: &Interrupt) -> Resul
                 .map_err(|error| of_node(plan.name(), error))
         });
     }
-    // All of them end before the first failure is told: nothing goes on behind the demo's back.
+    // All steps end before the first failure is reported, so that none keeps running.
     steps.join_all().await.into_iter().collect()
 }
 

@@ -1,4 +1,4 @@
-//! `pgaa-agent demo`: a whole mesh on this machine, to look at and to play with.
+//! `pgaa-agent demo`: a whole mesh on this machine, to try out.
 //!
 //! Real servers, real agents, real certificates, on the loopback address and in a directory of
 //! its own. It does by hand what systemd and cloud-init do on a machine, and nothing else: how
@@ -132,7 +132,7 @@ fn progress_stream(json: bool) -> Stream {
     if json { Stream::Err } else { Stream::Out }
 }
 
-/// Who runs the servers: `postgres` where we are root, else ourselves.
+/// The user that runs the servers: `postgres` for root, else the current one.
 fn servers_owner() -> Result<Owner> {
     // The owner of a data directory that isn't there yet is whoever is going to make it.
     Ok(Owner::of(Path::new("/nonexistent/pgaa-demo"))?)
@@ -260,7 +260,7 @@ impl Demo {
         print_text(&self.next_steps())
     }
 
-    /// What the first node's agent says, as its own command line shows it.
+    /// The output of `status` on the first node.
     fn status(&self) -> Result<()> {
         let Some(node) = self.state.nodes.first() else {
             return Ok(());
@@ -313,7 +313,7 @@ impl Demo {
         print_text(&text)
     }
 
-    /// Clears up after a failure, and says what is left to look at.
+    /// Cleans up after a failure, and names the files that are kept.
     async fn clean_up_after(&self, error: Error) -> Error {
         let directory = self.directory.directory().display();
         if error.is::<Interrupted>() || nobody_reads(&error) {

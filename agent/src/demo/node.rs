@@ -31,7 +31,7 @@ const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 /// Only the owner may read it.
 const PRIVATE: u32 = 0o600;
 
-/// What bringing up a node needs. Owned, because the steps run on threads of their own.
+/// The inputs for starting a node. Owned, because the steps run on threads of their own.
 #[derive(Clone)]
 pub struct DemoNodePlan {
     name: String,
@@ -138,7 +138,7 @@ impl DemoNodePlan {
             .with_context(|| format!("{} names no server", file.display()))
     }
 
-    /// Makes the role of the psql lines, over the Unix socket: the gate is shut for all others.
+    /// Creates the role of the printed psql commands. It uses the Unix socket, because other connections are blocked.
     fn create_role(&self) -> Result<()> {
         let mut command = self.owner.command(&self.bin_dir.join("psql"));
         pinned::set_environment(&mut command, &[]);

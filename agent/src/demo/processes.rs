@@ -1,4 +1,4 @@
-//! Which processes belong to the demo, and how they are ended.
+//! Finds and ends the demo's processes.
 //!
 //! A process id alone proves nothing, because the kernel uses it again: a process counts as the
 //! demo's by its start time, or by its program together with the directory or configuration file
@@ -23,13 +23,13 @@ const POLL_EVERY: Duration = Duration::from_millis(20);
 /// One process, recognisable after its id was used again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ProcessIdentity {
-    /// Its id.
+    /// The process ID.
     pub pid: u32,
     /// When it started, in clock ticks since boot: field 22 of `/proc/PID/stat` (proc(5)).
     pub start_ticks: u64,
 }
 
-/// What `/proc/PID/stat` says.
+/// The fields of `/proc/PID/stat`.
 struct Stat {
     state: char,
     parent: u32,
@@ -81,7 +81,7 @@ impl ProcessIdentity {
     }
 }
 
-/// What makes a process the demo's.
+/// The criteria by which a process belongs to the demo.
 #[derive(Debug, Clone, Default)]
 pub struct ProcessCriteria {
     /// Where PostgreSQL's programs lie, as the kernel names it.

@@ -13,11 +13,11 @@ use tokio::time::{MissedTickBehavior, interval};
 
 /// How often the line is redrawn.
 const REDRAW: Duration = Duration::from_millis(100);
-/// What fits on the narrowest usual terminal; a longer line could not be taken back.
+/// The width of the narrowest usual terminal. A wrapped line could not be overwritten.
 const COLUMNS_MAX: usize = 79;
 const ERASE_LINE: &str = "\r\x1b[2K";
 
-/// Where progress is told.
+/// The output stream for progress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stream {
     /// To the one who reads the results.

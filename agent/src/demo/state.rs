@@ -1,6 +1,6 @@
-//! What the demo knows of itself, kept in `DIR/demo.json`, and what it prints of it for programs.
+//! The demo's state in `DIR/demo.json`, and its JSON output.
 //!
-//! Plain data; must not look at the machine.
+//! It is plain data, and must not inspect the machine.
 
 use super::place::DemoDirectory;
 use super::ports::DemoPorts;
@@ -44,11 +44,11 @@ impl Password {
 pub struct DemoNode {
     /// "n1", "n2", ...
     pub name: String,
-    /// Its ports.
+    /// The ports.
     pub ports: DemoPorts,
-    /// Its agent, once started.
+    /// The agent, once started.
     pub agent: Option<ProcessIdentity>,
-    /// Its server's postmaster, once started.
+    /// The server's postmaster, once started.
     pub server: Option<ProcessIdentity>,
 }
 
@@ -60,7 +60,7 @@ pub struct DemoState {
     pub bin_dir: PathBuf,
     /// The agent's program, as it was started.
     pub program: PathBuf,
-    /// Of the role in the psql lines.
+    /// The password of the demo's role.
     pub password: Password,
     /// How many of the nodes, from the first, found the cluster.
     pub founders: usize,
@@ -131,7 +131,7 @@ impl DemoState {
             .collect()
     }
 
-    /// What psql and other programs connect with.
+    /// The connection string for psql and other programs.
     #[must_use]
     pub fn dsn(&self, node: &DemoNode) -> String {
         let server = DemoPorts::local(node.ports.postgres);

@@ -78,7 +78,7 @@ async fn terminate_processes(
     Ok(())
 }
 
-/// What makes a process one of these nodes'.
+/// The criteria by which a process belongs to these nodes.
 pub fn process_signs(
     state: &DemoState,
     nodes: &[DemoNode],

@@ -1,6 +1,6 @@
 //! Asks the agents how far they are, until the mesh stands.
 //!
-//! What counts as standing is what every node reports of itself. Must not start or stop anything.
+//! The mesh is assembled when every node reports that. Must not start or stop anything.
 
 use super::interrupt::Interrupt;
 use super::place::DemoDirectory;
@@ -26,20 +26,20 @@ use zeroize::Zeroizing;
 /// How often every agent is asked.
 const REQUEST_PERIOD: Duration = Duration::from_millis(50);
 
-/// Something is wrong with one node.
+/// One node has failed.
 #[derive(Debug, Error)]
 #[error("{node}: {what}")]
 pub struct NodeFailed {
-    /// Which node.
+    /// The node's name.
     pub node: String,
-    /// What is wrong.
+    /// The problem's description.
     pub what: String,
 }
 
-/// What the agents said last, by name of the node; in words where one didn't answer.
+/// The last report or error of each agent, by the node's name.
 pub type AgentReports = BTreeMap<String, Result<StatusReport, String>>;
 
-/// What was seen last, for the one who shows it.
+/// The latest reports, for the progress display.
 #[derive(Debug, Clone, Default)]
 pub struct LastReport(Arc<Mutex<String>>);
 
@@ -56,7 +56,7 @@ impl LastReport {
     }
 }
 
-/// What is waited for, and how long.
+/// The awaited condition and its timeout.
 #[derive(Debug, Clone)]
 pub struct DemoGoal {
     /// In words, for the message when it isn't reached.
@@ -273,7 +273,7 @@ fn state_label(answer: &Result<StatusReport, String>) -> String {
     }
 }
 
-/// What keeps a node, in words.
+/// Describes what a node waits for.
 fn describe_obstacle(answer: &Result<StatusReport, String>) -> String {
     match answer {
         Err(error) => format!("{error};"),

@@ -1,4 +1,4 @@
-//! The address others are told: configured, or the one this machine uses to reach its peers.
+//! The advertised address: configured, or the one this machine uses to reach its peers.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 

@@ -33,7 +33,7 @@ pub enum ResolveError {
     Dns {
         /// The name.
         name: String,
-        /// What the resolver said.
+        /// The resolver's error.
         why: String,
     },
     /// The program failed.

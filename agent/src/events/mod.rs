@@ -1,4 +1,4 @@
-//! What happened on this node, for people: kept on disk, shown by `pgaa-agent events`.
+//! This node's event log: kept on disk, shown by `pgaa-agent events`.
 //!
 //! An event is a fact that was acted on or that an operator should know of; it is not the log.
 
@@ -28,7 +28,7 @@ const KEPT_MAX: usize = 2_000;
 pub enum Severity {
     /// As it should be.
     Info,
-    /// Worth a look.
+    /// Needs attention.
     Warning,
     /// Needs somebody.
     Critical,

@@ -32,7 +32,7 @@ const SEEDS_MAX: usize = 64;
 /// A timer that comes later than this means that this process was stopped, not its peers.
 const STALL: Duration = Duration::from_millis(400);
 
-/// What gossip could not do with what it was given. Nothing has changed by it.
+/// An input that gossip has rejected. Nothing has changed by it.
 #[derive(Debug, Error)]
 pub enum GossipError {
     /// foca refused a datagram or a timer.
@@ -46,7 +46,7 @@ pub enum GossipError {
     Hint(#[from] super::hints::BadHint),
 }
 
-/// What the driver has to do or to know.
+/// An action or a notification for the driver.
 #[derive(Debug)]
 pub enum GossipOutput {
     /// A packet to be sealed and sent; it may get lost.
@@ -58,7 +58,7 @@ pub enum GossipOutput {
     },
     /// A node is there now, or has another generation or address than before.
     Up {
-        /// Its identity.
+        /// The identity.
         member: GossipMember,
     },
     /// A node does not answer any more: unreachable, which is not gone.
@@ -66,7 +66,7 @@ pub enum GossipOutput {
         /// The identity it had.
         member: GossipMember,
     },
-    /// Somebody has a newer record than was heard of before.
+    /// A member has a newer record.
     Hint(Hint),
     /// Nobody is there any more. The engine announces to all it knows; the driver may look for
     /// further addresses.
@@ -243,8 +243,7 @@ impl Engine {
         Ok(())
     }
 
-    /// Says good-bye. From here on the engine is deaf: a datagram still on its way would otherwise
-    /// make foca join again.
+    /// Says good-bye. The engine then ignores all input: a datagram in transit would make foca join again.
     pub fn leave(&mut self, now: Mono) -> Result<(), GossipError> {
         if self.left {
             return Ok(());

@@ -38,7 +38,7 @@ pub const SALT_BYTES: usize = 16;
 const HEADER_BYTES: usize = 1 + 4 + 16 + 8 + SALT_BYTES + 8;
 const TAG_BYTES: usize = 16;
 
-/// What a frame adds to a packet, in bytes.
+/// The bytes that a frame adds to a packet.
 pub const OVERHEAD_BYTES: usize = HEADER_BYTES + TAG_BYTES;
 
 /// Keeps these subkeys apart from all that may one day be derived from the same key.
@@ -262,10 +262,10 @@ impl Sealer {
     }
 }
 
-/// What was in a frame.
+/// A frame's contents.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Opened {
-    /// Who sealed it, as far as holders of the key can be trusted.
+    /// The sender, as far as holders of the key can be trusted.
     pub sender: NodeId,
     /// The packet.
     pub packet: Vec<u8>,

@@ -17,10 +17,10 @@ const REMEMBERED_MAX: usize = 1024;
 /// The only kind of hint so far.
 const KIND_RECORD_VERSION: u8 = 1;
 
-/// What a hint says.
+/// A notice that a node has a newer record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hint {
-    /// Whose record.
+    /// The record's node.
     pub node: NodeId,
     /// The version its owner has written.
     pub version: u64,
@@ -50,7 +50,7 @@ impl Invalidates for Hint {
     }
 }
 
-/// What is wrong with a hint from outside.
+/// The reason why a received hint is invalid.
 #[derive(Debug, Error)]
 pub enum BadHint {
     /// No bytes at all.

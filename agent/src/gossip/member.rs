@@ -18,7 +18,7 @@ pub struct GossipMember {
     /// Where its datagrams are to be sent. foca keeps one identity an address, and a bare address
     /// can be announced to.
     pub addr: SocketAddr,
-    /// Which node it is.
+    /// The node's ID.
     pub node: NodeId,
     /// How often its agent has started, by a counter the node persists.
     pub generation: u64,
@@ -41,7 +41,7 @@ impl GossipMember {
         }
     }
 
-    /// Whoever is at `addr`. Only announcements can be sent to it.
+    /// A placeholder for the unknown member at `addr`. Only announcements can be sent to it.
     #[must_use]
     pub fn at(addr: SocketAddr) -> GossipMember {
         GossipMember::new(addr, NodeId(Uuid::nil()), 0)
@@ -79,8 +79,7 @@ impl foca::Identity for GossipMember {
     }
 }
 
-/// What gossip says of a member. None of it is a fact: every heal of a partition reports live
-/// nodes down for a moment.
+/// The member's state in gossip. None of it is a fact: every heal of a partition reports live nodes down for a moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Liveness {
@@ -123,13 +122,13 @@ impl From<foca::State> for Liveness {
 /// One other member as this node sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberView {
-    /// Which node.
+    /// The node's ID.
     pub node: NodeId,
-    /// Its gossip address.
+    /// The gossip address.
     pub addr: SocketAddr,
     /// The generation it was last seen in.
     pub generation: u64,
-    /// What gossip says of it.
+    /// The member's state in gossip.
     pub liveness: Liveness,
 }
 

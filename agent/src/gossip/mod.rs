@@ -1,4 +1,4 @@
-//! Who is alive: SWIM by foca, over sealed UDP datagrams.
+//! Failure detection: SWIM by foca, over sealed UDP datagrams.
 //!
 //! [`engine`] is the protocol without a clock or a socket, [`frame`] seals what leaves the machine,
 //! [`udp`] moves it. Knows nothing of PostgreSQL, records or roles; and as any holder of a key can

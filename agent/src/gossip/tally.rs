@@ -11,7 +11,7 @@ use std::time::Duration;
 /// How long one kind of trouble stays silent after it was logged.
 const SILENCE: Duration = Duration::from_secs(30);
 
-/// What went wrong so far, by kind.
+/// Error counts, by kind.
 #[derive(Debug, Default)]
 pub struct GossipErrors {
     kinds: BTreeMap<&'static str, DropKind>,

@@ -13,10 +13,10 @@ use std::time::Duration;
 /// (1,280), less 40 for IPv6, 8 for UDP, and 52 for a tunnel on the way.
 pub const DATAGRAM_BYTES_MAX: usize = 1180;
 
-/// What is left of a datagram for foca, in bytes.
+/// The bytes of a datagram that are left for foca.
 pub const PACKET_BYTES_MAX: usize = DATAGRAM_BYTES_MAX - super::frame::OVERHEAD_BYTES;
 
-/// How long to wait between looks at who is missing.
+/// The interval of the check for missing members.
 #[must_use]
 pub fn poll_period(network: NetworkProfile) -> Duration {
     match network {
@@ -79,8 +79,8 @@ pub fn foca_config(network: NetworkProfile, members: usize) -> Config {
         num_indirect_probes: nonzero_count(3),
         max_transmissions: transmissions_max(members),
         suspect_to_down_after: Duration::from_millis(suspicion_ms),
-        // Never: the roster would bring a member that died long ago back to life for a moment,
-        // each time it was removed. There is one entry an address, so they don't pile up.
+        // Never: after each removal the roster would briefly revive a member that died long ago. There is one entry an
+        // address, so they don't pile up.
         remove_down_after: None,
         max_packet_size: nonzero_count(PACKET_BYTES_MAX),
         notify_down_members: true,

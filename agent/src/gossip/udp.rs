@@ -23,9 +23,8 @@ use tokio::net::UdpSocket;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::sleep;
 
-/// How many datagrams are read between two looks at the timers. Read first, because what has
-/// arrived may be the answer that a timer is about to miss; bounded, so that a flood can't keep
-/// the timers from firing.
+/// The number of datagrams that are read between two checks of the timers. Read first, because what has arrived may be
+/// the answer that a timer is about to miss; bounded, so that a flood can't keep the timers from firing.
 const BATCH_MAX: usize = 256;
 
 /// How many hints wait for a reader. More than a mesh has nodes.
@@ -35,7 +34,7 @@ const HINTS_KEPT_MAX: usize = 1024;
 /// suspicions are not announced by foca. It wakes nobody: probes do, as often as this.
 const REFRESH: Duration = Duration::from_millis(500);
 
-/// What the rest of the agent asks of gossip.
+/// A command to the gossip task.
 #[derive(Debug)]
 pub enum GossipCommand {
     /// Join by way of this address.
@@ -50,7 +49,7 @@ pub enum GossipCommand {
     Leave(oneshot::Sender<()>),
 }
 
-/// What gossip knows.
+/// The state that gossip publishes.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct GossipView {
     /// Everybody else that was ever heard of, by node.
@@ -68,17 +67,17 @@ pub struct GossipView {
 pub struct GossipPorts {
     /// The keys; the newest ring counts.
     pub keyring: watch::Receiver<Keyring>,
-    /// What is asked. When it closes, gossip ends.
+    /// The incoming commands. When it closes, gossip ends.
     pub commands: mpsc::Receiver<GossipCommand>,
-    /// What is so. The newest counts; nobody has to look in time.
+    /// The state that gossip publishes. The newest counts; nobody has to look in time.
     pub view: watch::Sender<GossipView>,
-    /// Whose records are worth fetching.
+    /// The nodes that have newer records.
     pub hints: mpsc::Sender<Hint>,
 }
 
-/// What seals and opens frames, kept for as long as the agent runs: gossip that starts again, at
-/// another address, goes on counting. Another salt in the same generation is what a copied
-/// machine shows, and a counter that begins anew would use a nonce twice.
+/// The sealer and opener of frames, kept for as long as the agent runs: gossip that starts again, at another address,
+/// goes on counting. Another salt in the same generation would look like a clone, and a reset counter would reuse a
+/// nonce.
 #[derive(Debug)]
 pub struct Seals {
     sealer: Sealer,
@@ -86,7 +85,7 @@ pub struct Seals {
 }
 
 impl Seals {
-    /// Those of one start of the agent.
+    /// Creates them for one run of the agent.
     #[must_use]
     pub fn new(sealer: Sealer) -> Seals {
         let opener = Opener::beside(&sealer);
@@ -198,7 +197,7 @@ impl GossipLink<'_> {
             GossipCommand::Leave(done) => {
                 let result = self.engine.leave(now);
                 self.flush().await;
-                // Whoever asked may have stopped waiting.
+                // The caller may have stopped waiting.
                 let _ = done.send(());
                 result
             }

@@ -1,4 +1,4 @@
-//! Which counters of one stream of frames have been seen.
+//! The replay window of one stream of frames.
 //!
 //! A sliding bitmap, as in RFC 6479: a counter is new once; what is older than the window is
 //! refused, because nobody remembers.
@@ -10,7 +10,7 @@ pub const WINDOW: u64 = 1024;
 const WORD_BITS: u64 = u64::BITS as u64;
 const WORDS: usize = (WINDOW / WORD_BITS) as usize;
 
-/// What a counter turns out to be.
+/// The result of checking a counter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Freshness {
     /// Not seen before.
@@ -44,7 +44,7 @@ fn bit_position(counter: u64) -> (usize, u64) {
 }
 
 impl ReplayWindow {
-    /// What is `counter`? Changes nothing: only a frame that proves genuine may be recorded.
+    /// Classifies `counter`. Changes nothing: only a frame that proves genuine may be recorded.
     #[must_use]
     pub fn check(&self, counter: u64) -> Freshness {
         if counter >= self.next {

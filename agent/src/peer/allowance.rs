@@ -15,7 +15,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 /// is refused.
 const UNPROVEN_BYTES_MAX: usize = 8 * 1024;
 
-/// What may still be read from a connection.
+/// The number of bytes that may still be read from a connection.
 #[derive(Debug)]
 pub(super) struct Allowance(AtomicUsize);
 

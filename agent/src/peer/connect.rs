@@ -23,7 +23,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// How long sent bytes may stay unacknowledged before the kernel gives a connection up.
 const UNACKNOWLEDGED_MS_MAX: u32 = 5_000;
 
-/// What the exporter is for (RFC 8446 section 7.5, RFC 5705).
+/// The label of the TLS exporter (RFC 8446 section 7.5, RFC 5705).
 const EXPORTER_LABEL: &[u8] = b"EXPORTER-pgaa-pairing-v1";
 
 /// No connection.
@@ -40,7 +40,7 @@ pub enum ConnectError {
         /// Why.
         source: Arc<io::Error>,
     },
-    /// Something answers that does not speak TLS 1.3 the way an agent does.
+    /// The other end does not speak TLS 1.3 the way an agent does.
     #[error("{0} does not speak the agents' protocol: is another program on that port?")]
     NoAgent(SocketAddr),
     /// TLS failed on our side.

@@ -34,7 +34,7 @@ const UNPROVEN_LIFETIME: Duration = Duration::from_secs(8);
 /// After the system could not accept (most likely no file descriptor is left).
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// What is known of a connection; every request on it can ask.
+/// The facts of a connection, available to each of its requests.
 pub(super) struct ConnectionInfo {
     /// Where it comes from.
     pub(super) remote: SocketAddr,
@@ -44,20 +44,20 @@ pub(super) struct ConnectionInfo {
     pub(super) peer_key: Option<KeyPrint>,
     /// The certificate itself.
     certificate: Option<CertificateDer<'static>>,
-    /// Whom it speaks for, and by which credentials of this node that was judged.
+    /// The peer's identity, and the local credentials that verified it.
     peer: Mutex<(u64, Result<Proven, Unproven>)>,
     /// The certificate this node presented on this connection.
     pub(super) own_fingerprint: Fingerprint,
     /// Bytes that only the two ends of this connection know.
     pub(super) exporter: [u8; 32],
-    /// What may still be read from it.
+    /// The connection's remaining read allowance.
     pub(super) allowance: Arc<Allowance>,
     paired: AtomicBool,
 }
 
 impl ConnectionInfo {
-    /// Whom the connection speaks for now: since the handshake a certificate may have run out, or the CA
-    /// that had signed it may have been replaced.
+    /// The peer's identity as of now: since the handshake a certificate may have run out, or the CA that had signed it
+    /// may have been replaced.
     pub(super) fn proven(&self, credentials: &Credentials) -> Result<Proven, Unproven> {
         let installed = credentials.current();
         let mut peer = self.peer.lock();

@@ -1,5 +1,5 @@
-//! Calls to other members: one channel for each, made when it is first needed, kept alive, and
-//! made anew when it breaks or when this node's certificate changes.
+//! Calls to other members. Each has one channel, which is opened on demand, kept alive, and reopened when it breaks or
+//! when this node's certificate changes.
 //!
 //! Must not retry: the loop that calls looks again anyway, and knows better when.
 
@@ -46,12 +46,12 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 const LEASE_TIMEOUT: Duration = Duration::from_secs(5);
 /// For a step of a join: making a slot waits for transactions that are open.
 const STEP_TIMEOUT: Duration = Duration::from_secs(30);
-/// For a look at rows: a range that is not in memory is read from disk.
+/// The timeout for reading rows: a range that is not in memory is read from disk.
 const COMPARE_TIMEOUT: Duration = Duration::from_secs(65);
 /// For a restart of a member's server; a little less than the command line waits.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(590);
-/// An idle connection is asked so often whether it still lives, and given up after so long: what
-/// cut it (a pulled cable, a frozen machine) says nothing by itself.
+/// The keepalive interval and timeout of an idle connection. A pulled cable or a frozen machine causes no error by
+/// itself.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -69,12 +69,12 @@ pub enum PeerError {
     OtherNode {
         /// Where.
         address: SocketAddr,
-        /// Who was wanted.
+        /// The expected node.
         expected: NodeId,
-        /// Who is there.
+        /// The node that has answered.
         found: PeerName,
     },
-    /// What answers there proves nothing.
+    /// The peer's certificate proves no identity.
     #[error("{address} is not trusted: {why}")]
     Unproven {
         /// Where.
@@ -82,7 +82,7 @@ pub enum PeerError {
         /// Why not.
         why: Unproven,
     },
-    /// Its agent doesn't know the request.
+    /// The peer's agent doesn't know the request.
     #[error("the agent at {0} is too old for this request")]
     Unsupported(SocketAddr),
     /// No answer in time.
@@ -93,13 +93,13 @@ pub enum PeerError {
     Lost {
         /// Where.
         address: SocketAddr,
-        /// What gRPC says.
+        /// The gRPC error.
         why: String,
     },
     /// The member says no.
     #[error("{address} refuses: {refusal}")]
     Refused {
-        /// Who.
+        /// The peer's address.
         address: SocketAddr,
         /// Why.
         refusal: Refusal,
@@ -122,7 +122,7 @@ pub struct Peers {
     channels: Mutex<BTreeMap<Destination, Pooled>>,
 }
 
-/// Who is called, where, and what it has to prove itself by at least.
+/// The callee, its address, and the minimum proof of its identity.
 type Destination = (NodeId, SocketAddr, ProvenBy);
 
 struct Pooled {
@@ -388,7 +388,7 @@ impl Peers {
     ) -> Result<CompareAnswer, PeerError> {
         let call = async |mut stub: Stub| stub.compare_rows(request).await;
         let reply = self.call(member, COMPARE_TIMEOUT, call).await;
-        // Whoever doesn't know a kind of question reads it as none.
+        // An older agent reads an unknown kind of request as an empty one.
         if let Err(PeerError::Refused { address, refusal }) = &reply
             && convert::is_unknown_request(refusal)
         {

@@ -1,4 +1,4 @@
-//! Who may have how many connections to the agents' port.
+//! Limits the connections to the agents' port, by caller.
 //!
 //! Each connection has a place from the moment it is accepted. A caller that has proved nothing
 //! shares few places with the others from its address, and only callers from addresses where no
@@ -25,7 +25,7 @@ const STRANGERS_MAX: usize = 64;
 /// computing, so the places limit that as well: 64 handshakes a second from a stranger's address.
 const TAKEN_MIN: Duration = Duration::from_millis(250);
 
-/// Whom a place is for.
+/// The owner of a connection slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Holder {
     /// It has proven which member it is.
@@ -67,7 +67,7 @@ struct IssuedPermit {
     number: u64,
     holder: Holder,
     since: Mono,
-    /// Its connection has ended.
+    /// The connection has ended.
     ended: bool,
 }
 

@@ -1,4 +1,4 @@
-//! What agents ask one another, in the words of the rest of the program.
+//! The requests and answers between agents, in the program's own types.
 //!
 //! Must not know the wire: `convert` does.
 
@@ -60,14 +60,14 @@ pub enum PairingQuestion {
     Founding(Request),
     /// Make me a member.
     Enrol {
-        /// Who asks.
+        /// The requester's hello.
         hello: Hello,
         /// The key to certify, PKCS #10 in DER.
         csr_der: Vec<u8>,
     },
 }
 
-/// Its answer.
+/// The answer to a pairing request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[expect(clippy::large_enum_variant, reason = "one exists for each pairing")]
 pub enum PairingAnswer {
@@ -77,16 +77,16 @@ pub enum PairingAnswer {
     Enrolled(Enrolled),
 }
 
-/// What makes a node a member.
+/// The credentials and roster of a new member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Enrolled {
-    /// Its certificate.
+    /// The certificate.
     pub certificate_der: Vec<u8>,
     /// The cluster's CA.
     pub ca_der: Vec<u8>,
     /// The gossip keys.
     pub keyring: Keyring,
-    /// Who belongs to the cluster.
+    /// The cluster's roster.
     pub roster: Roster,
 }
 
@@ -136,7 +136,7 @@ pub struct CatalogAnswer {
     pub tables: Vec<CatalogTable>,
 }
 
-/// What a member says to another of who belongs to the cluster.
+/// A request about the membership.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MembershipRequest {
     /// The question.
@@ -154,7 +154,7 @@ pub enum MembershipQuestion {
     Decided {
         /// The link that it follows; `None` for the first.
         after: Option<LineageId>,
-        /// What it is.
+        /// The decided change.
         change: MemberChange,
     },
 }
@@ -177,7 +177,7 @@ pub struct AuthorityAnswer {
     pub ca_der: Vec<u8>,
 }
 
-/// What a member asks another to compare a table.
+/// A request in a table comparison.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TableCompareRequest {
     /// Hash a range.
@@ -194,11 +194,11 @@ pub enum TableCompareRequest {
     Heartbeats,
     /// Pieces of the structure behind one of them: of these tables, or of all.
     Objects(Vec<String>, Option<ObjectName>),
-    /// These pieces, with so many characters of their definitions.
+    /// The definitions of these objects, cut to a number of characters.
     Definitions(Vec<ObjectName>, u32),
     /// Rows of a range that refer to nothing.
     Orphans(Range),
-    /// Those of these rows that do.
+    /// The orphans among these rows.
     OrphansAmong(Vec<Key>),
     /// Tell what isn't replicated.
     Unreplicated,
@@ -227,7 +227,7 @@ pub enum CompareAnswer {
     Definitions(BTreeMap<ObjectName, Definition>),
     /// Rows that refer to nothing, by foreign key.
     Orphans(Vec<Orphans>),
-    /// What isn't replicated, by kind.
+    /// The unreplicated objects, by kind.
     Unreplicated(Vec<Unreplicated>),
     /// Shape and hashes of whole tables. They can't be compared with those of [`CompareAnswer::Digest`].
     Digests(BTreeMap<String, (i64, Digest)>),
@@ -235,22 +235,22 @@ pub enum CompareAnswer {
     Tables(Vec<String>),
 }
 
-/// What a member asks another of rows that may differ.
+/// A request in the row check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RowCheckRequest {
-    /// What it knows of these keys.
+    /// The state of these keys.
     States(Vec<Key>),
     /// The same, but it need not read its latest deletes if it has all these rows.
     Versions(Vec<Key>),
     /// All keys that begin like these.
     Begins(Vec<Key>),
-    /// What these versions contain.
+    /// The values of these versions.
     Values(Vec<(Key, u32)>),
     /// A part of a large value: of this version and column, from this character on.
     Part((Key, u32), String, u64),
     /// Repair these rows.
     Repair(Vec<Repair>),
-    /// Which rows refer to the one with this key.
+    /// The rows that refer to the one with this key.
     Referrers(Key),
     /// How many rows of all tables are still to be compared?
     Pending,
@@ -289,28 +289,28 @@ pub struct KeylessAnswer {
 pub enum CheckAnswer {
     /// See [`KeylessCheckRequest`].
     Keyless(KeylessAnswer),
-    /// What it knows, and when it looked.
+    /// The keys' states, and the time of the reading.
     States(ReadTime, Vec<RowState>),
     /// The keys.
     Keys(BTreeSet<Key>),
-    /// What they contain, as far as the versions are still there.
+    /// The values of the versions that still exist.
     Values(Vec<Option<Content>>),
     /// The part; `None`: the version is gone.
     Part(Option<ValuePart>),
-    /// What came of the repairs.
+    /// The outcomes of the repairs.
     Repaired(Vec<RepairOutcome>),
     /// The rows that refer to it.
     Referrers(Vec<Referrers>),
-    /// So many.
+    /// The number of pending entries.
     Pending(u64),
 }
 
-/// Keys of the cluster on their way from member to member. No `Debug`: they are secret.
+/// The cluster's keys, as one member sends them to another. No `Debug`: they are secret.
 #[derive(Clone, PartialEq, Eq)]
 pub struct SentKeys {
     /// The CA's certificate.
     pub ca_der: Vec<u8>,
-    /// Its key, PKCS #8 in DER; empty for a node that may not hold it.
+    /// The CA's key, PKCS #8 in DER; empty for a node that may not hold it.
     pub ca_key: Zeroizing<Vec<u8>>,
     /// The gossip keys.
     pub keyring: Keyring,
@@ -337,7 +337,7 @@ pub struct KeysAnswer {
     pub keys: SentKeys,
 }
 
-/// What a node says of the process that speaks for it.
+/// A node's claim about the process that acts for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ProcessClaim {
     /// Random for each start of an agent: two machines with one identity have two of them.
@@ -406,7 +406,7 @@ pub trait MeshHost: Send + Sync + 'static {
         request: TableCompareRequest,
     ) -> Result<CompareAnswer, Refusal>;
 
-    /// Looks at rows that may differ, or repairs them.
+    /// Reads rows that may differ, or repairs them.
     async fn check_rows(
         &self,
         table: &str,

@@ -88,7 +88,7 @@ pub const USER_SET: &str = "default";
 /// The replication set of tables whose updates and deletes the server module sends, and of `pgaa.row_change`.
 pub const INSERT_ONLY_SET: &str = "default_insert_only";
 
-/// What every subscription of the mesh subscribes to. `ddl_sql` is left out: the statement that
+/// The replication sets of every subscription. `ddl_sql` is left out: the statement that
 /// `pglogical.replicate_ddl_command` runs is replicated like any other, and would be run twice.
 pub const SUBSCRIBED_SETS: [&str; 3] = [USER_SET, INSERT_ONLY_SET, OWN_SET];
 

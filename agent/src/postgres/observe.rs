@@ -1,4 +1,4 @@
-//! One look at the local server.
+//! Observes the local server.
 //!
 //! Cheap at rest: one pipelined round trip. After a change of a catalog, which the server module counts, a fingerprint of the
 //! catalogs follows. The tables, the settings and whatever else changes seldom are read again when that has changed, and by a
@@ -31,8 +31,8 @@ use tokio_postgres::Row;
 use tokio_postgres::types::PgLsn;
 use uuid::Uuid;
 
-/// How old the slow part of a look may be. Bounds how late a change is seen that leaves no trace
-/// in the fingerprint: values of sequences, first rows of tables, lines of configuration files.
+/// The maximum age of an observation's slow part. Bounds how late a change is seen that leaves no trace in the
+/// fingerprint: values of sequences, first rows of tables, lines of configuration files.
 const REREAD: Duration = Duration::from_secs(10);
 
 /// Applications that make tables all the time must not make each look a slow one.
@@ -53,7 +53,7 @@ const REREAD_CODE: Duration = Duration::from_secs(60);
 const RETRIES_MAX: Duration = Duration::from_secs(4);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// What is kept between two looks.
+/// The cache between two observations.
 #[derive(Default)]
 pub(super) struct ObservationCache {
     /// With the catalog's changes before it was read.
@@ -68,7 +68,7 @@ pub(super) struct ObservationCache {
 /// [`PostgresFacts::activity`] before something was read, and whether the schema was migrated.
 type Version = (i64, bool);
 
-/// What only a commit changes.
+/// The facts that only a commit changes.
 struct CommittedFacts {
     version: Version,
     read_at: Mono,
@@ -91,7 +91,7 @@ struct ObservationSession {
 
 struct SlowFacts {
     fingerprint: String,
-    /// As it was at the last look.
+    /// The value at the last observation.
     newest: String,
     read_at: Mono,
     catalog: CatalogFacts,
@@ -111,7 +111,7 @@ struct CatalogFacts {
     access_wrong: Vec<String>,
 }
 
-/// What one look is made with.
+/// The context of one observation.
 #[derive(Clone, Copy)]
 struct ObservationContext {
     clocks: Clocks,
@@ -121,7 +121,7 @@ struct ObservationContext {
 }
 
 impl ObservationCache {
-    /// Makes the next look read everything.
+    /// Makes the next observation read everything.
     fn invalidate(&mut self) {
         self.committed = None;
         self.slow = None;
@@ -155,14 +155,14 @@ impl Observer {
 }
 
 impl Observer {
-    /// From the next look on, settings are compared with what is needed.
+    /// Sets the required settings that later observations compare with.
     pub async fn compare_settings_with(&self, needed: RequiredSettings) {
         let mut watch = self.watch.lock().await;
         watch.needed = Some(needed);
         watch.invalidate();
     }
 
-    /// Looks at the server. Never fails: what can't be seen is unknown, with the reason.
+    /// Observes the server. Never fails: what can't be seen is unknown, with the reason.
     pub async fn observe(&self, clocks: Clocks) -> Fact<PostgresFacts> {
         let begun = clocks.mono();
         loop {
@@ -298,7 +298,7 @@ impl Observer {
         Ok(facts)
     }
 
-    /// From the last look, unless something was committed since.
+    /// Returns the cached facts, unless something was committed since.
     async fn committed_facts(
         &self,
         session: &Session,
@@ -334,7 +334,7 @@ impl Observer {
         })
     }
 
-    /// The slow part: from the last look where nothing says that it has changed.
+    /// Refreshes the slow part, unless nothing indicates a change.
     async fn refresh_structure(
         &self,
         watch: &mut ObservationCache,
@@ -460,7 +460,7 @@ impl Observer {
         })
     }
 
-    /// The list of untrusted code, from the last look for a while.
+    /// The list of untrusted code, which is cached for a while.
     async fn untrusted_code(
         &self,
         watch: &mut ObservationCache,

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use uuid::Uuid;
 
-/// Whose database it is.
+/// The node that a database belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DatabaseIdentity {
     /// The node.
@@ -70,7 +70,7 @@ impl Setup {
         })
     }
 
-    /// What a new version of the agent brings to a node that is in a mesh already.
+    /// Adds the tables of a new agent version on a node that is already a member.
     async fn add_own_tables(&self, session: &Session) -> Result<(), SqlError> {
         let own = [&self.pool.address.role, &self.pool.mesh_role];
         session

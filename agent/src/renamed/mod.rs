@@ -6,7 +6,7 @@ pub mod json;
 
 use NameKind::{Code, Command, Field, Metric, Setting};
 
-/// What a name stands for.
+/// The kind of thing that a name stands for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NameKind {
     /// "section.key", in a file or as an environment variable.

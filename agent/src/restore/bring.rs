@@ -1,5 +1,5 @@
-//! From a wish to a database that runs: the backup is chosen, the disk is looked at, the backup is
-//! copied, WAL is replayed. Each step is noted, so that a second attempt goes on from there.
+//! Restores a running copy: chooses the backup, checks the disk, copies the files, and replays the WAL. Each step is
+//! noted, so that a second attempt goes on from there.
 
 use super::choice::{ChosenBackup, RestoreSource, choose_backup};
 use super::programs;
@@ -27,20 +27,20 @@ use tokio::time::sleep;
 
 /// How long the live server may take to archive the segment that is being written.
 const ARCHIVE_MAX: Duration = Duration::from_secs(60);
-/// Between two looks at that.
+/// The polling interval of that wait.
 const ARCHIVE_POLL: Duration = Duration::from_millis(100);
 
 /// More processes than this gain nothing on one disk.
 const PROCESSES_MAX: usize = 16;
 
-/// What is wanted.
+/// A request for a restored copy.
 #[derive(Debug, Clone)]
 pub struct RestoreRequest {
     /// Where.
     pub directory: PathBuf,
-    /// What for.
+    /// The purpose of the copy.
     pub purpose: RestorePurpose,
-    /// What.
+    /// The mesh and the moment to restore.
     pub source: RestoreSource,
 }
 

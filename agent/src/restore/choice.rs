@@ -1,4 +1,4 @@
-//! Which backup a restore starts from. Reads the repository, and changes nothing.
+//! Chooses the backup that a restore starts from. Reads the repository, and changes nothing.
 
 use crate::backup::PgBackRest;
 use crate::config::Settings;
@@ -15,10 +15,10 @@ use pgaa_core::restore::{Target, Unreachable, nearest_backup};
 use pgaa_core::roster::Roster;
 use pgaa_core::time::Wall;
 
-/// What is to be restored.
+/// The mesh and the moment to restore.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RestoreSource {
-    /// Which moment.
+    /// The moment to restore.
     pub target: Target,
     /// From this stanza, whichever mesh it belongs to.
     pub stanza: Option<String>,
@@ -29,9 +29,9 @@ pub struct RestoreSource {
 /// The backup that leads to the target.
 #[derive(Debug)]
 pub struct ChosenBackup {
-    /// Its stanza.
+    /// The stanza.
     pub contents: StanzaContents,
-    /// Which one.
+    /// The chosen backup.
     pub backup: BackupSet,
     /// The ancestors of a mesh that is founded from it.
     pub ancestors: Vec<ClusterId>,
@@ -40,7 +40,7 @@ pub struct ChosenBackup {
 }
 
 impl ChosenBackup {
-    /// What the restored database may lack.
+    /// A warning about commits that the restored database may lack.
     #[must_use]
     pub fn warning(&self, target: Target) -> Option<String> {
         let coverage = self.contents.coverage.as_ref()?;
@@ -75,7 +75,7 @@ pub async fn choose_backup(
         .iter_mut()
         .filter(|it| Some(&it.stanza) == here.as_ref())
     {
-        // What the server is writing is archived before recovery needs it.
+        // The server's current segment is archived before recovery needs it.
         own.archived_at = Some(Wall(i64::MAX));
     }
     let meshes = Meshes::new(contents.clone(), own_mesh(settings)?.as_ref());

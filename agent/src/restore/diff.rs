@@ -17,7 +17,7 @@ const NARROW: u64 = 2_000;
 /// Rows that are read, and written in one transaction.
 const BATCH: usize = 500;
 
-/// What a comparison has found, and which rows to write back.
+/// A comparison's result, and the rows to write back.
 #[derive(Debug, Default)]
 pub struct TableDifferences {
     /// The outcome.
@@ -68,7 +68,7 @@ impl TableDifferences {
         Ok(())
     }
 
-    /// Of a table that the copy has and the live database doesn't.
+    /// The differences of a table that the copy has and the live database doesn't.
     #[must_use]
     pub fn dropped(table: String) -> TableDifferences {
         let problem = "it was dropped or renamed since. To get it back, restore a copy that stays, and dump the \

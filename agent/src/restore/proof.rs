@@ -48,7 +48,7 @@ pub fn outcome_file(settings: &Settings) -> PathBuf {
     settings.paths.state_dir.join("backup").join("proofs.json")
 }
 
-/// What the live server held at one moment.
+/// The live server's state at one moment.
 struct LiveState {
     moment: Wall,
     position: Lsn,
@@ -211,8 +211,8 @@ async fn mark_live_state(
     })
 }
 
-/// What pg_amcheck has to say; nothing when all is sound. It needs the extension, which is made in
-/// the copy, whose triggers stay asleep.
+/// Runs pg_amcheck, and returns its findings, if any. It needs the extension, which is made in the copy, whose triggers
+/// stay asleep.
 async fn find_damage(
     settings: &Settings,
     side: &RestoredInstance,

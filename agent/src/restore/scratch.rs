@@ -1,9 +1,8 @@
 //! A directory for a restored database, with a manifest that says whose it is.
 //!
-//! What the manifest doesn't vouch for is never touched: it names the directory by device and
-//! inode, so that a copied or moved manifest vouches for nothing, and only the parts that are made
-//! here are removed. A lock that the kernel lets go with the process tells one that is in use from
-//! one that was left behind.
+//! Only a directory that its manifest vouches for is touched. The manifest names it by device and inode, so that a
+//! copied or moved manifest vouches for nothing, and only the parts that are made here are removed. A lock that the
+//! kernel lets go with the process tells one that is in use from one that was left behind.
 
 use super::workers;
 use crate::durable::{self, DurableError};
@@ -42,7 +41,7 @@ pub enum ScratchError {
          remove it by hand if it isn't needed", .0.display()
     )]
     Stranger(PathBuf),
-    /// Somebody is at work in it.
+    /// Another process is using the directory.
     #[error("{} is in use by another pgaa-agent: wait until it has ended", .0.display())]
     Busy(PathBuf),
     /// It was made for something else.
@@ -51,15 +50,15 @@ pub enum ScratchError {
         directory.display(), directory.display()
     )]
     Other {
-        /// Which.
+        /// The directory's path.
         directory: PathBuf,
-        /// Of what.
+        /// A description of the restore that it holds.
         holds: String,
     },
-    /// Its name doesn't fit in configuration files and commands.
+    /// The name doesn't fit in configuration files and commands.
     #[error("{path:?} can't be used: {why}; name another directory")]
     Name {
-        /// Which.
+        /// The path concerned.
         path: PathBuf,
         /// Why not.
         why: &'static str,
@@ -70,7 +69,7 @@ pub enum ScratchError {
     /// The file system.
     #[error("{} can't be {verb}", path.display())]
     Io {
-        /// What was tried.
+        /// The failed operation.
         verb: &'static str,
         /// With what.
         path: PathBuf,
@@ -84,7 +83,7 @@ fn io_error(verb: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Scratc
     move |source| ScratchError::Io { verb, path, source }
 }
 
-/// What a directory is for.
+/// The purpose of the copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RestorePurpose {
@@ -108,10 +107,10 @@ pub enum RestoreStage {
     Ready,
 }
 
-/// What was asked for, and how far it has come.
+/// The restore's request and progress.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
-    /// What it is for.
+    /// The purpose of the copy.
     pub purpose: RestorePurpose,
     device: u64,
     inode: u64,
@@ -234,7 +233,7 @@ impl Scratch {
         &self.directory
     }
 
-    /// What it says of itself.
+    /// The directory's manifest.
     #[must_use]
     pub fn manifest(&self) -> &Manifest {
         &self.manifest

@@ -34,9 +34,9 @@ const POLL_EVERY: Duration = Duration::from_millis(100);
 const EXIT_POLLS: u32 = 50;
 /// How much of its log is shown when it fails, lines.
 const LOG_LINES: usize = 8;
-/// What PostgreSQL says when the WAL isn't enough (xlogrecovery.c).
+/// PostgreSQL's message when the WAL isn't enough (xlogrecovery.c).
 const TOO_SHORT: &str = "recovery ended before configured recovery target was reached";
-/// What it says before that.
+/// The message that precedes it.
 const LAST_COMMIT: &str = "last completed transaction was at log time ";
 
 /// A restored database.
@@ -69,7 +69,7 @@ impl RestoredInstance {
         }
     }
 
-    /// Its directory.
+    /// The directory.
     #[must_use]
     pub fn scratch(&self) -> &Scratch {
         &self.scratch
@@ -124,7 +124,7 @@ impl RestoredInstance {
             text.as_bytes(),
             0o600,
         )?;
-        // Whoever can enter the directory is PostgreSQL's own account, or root.
+        // Only PostgreSQL's own account and root can enter the directory.
         let hba = b"local all all trust\n";
         durable::write(&self.scratch.path("pg_hba.conf"), hba, 0o600)?;
         Ok(durable::write(

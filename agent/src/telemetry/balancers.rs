@@ -1,5 +1,4 @@
-//! What this node knows of the load balancers that ask it, and what they are told while applications move to
-//! other nodes.
+//! Tracks load balancers' probes, and overrides their answers during a drain.
 
 use parking_lot::Mutex;
 use pgaa_core::status::StatusReport;
@@ -8,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// What `network.probes` answers from.
+/// The source of the answers on `network.probes`.
 #[derive(Debug, Clone, Default)]
 pub enum ProbeAnswer {
     /// The last report.
@@ -41,12 +40,12 @@ impl Balancers {
         last > 0 && now.since(Mono(last)) <= time
     }
 
-    /// What they are told from now on.
+    /// Sets the source of later answers.
     pub fn set_answer(&self, answer: ProbeAnswer) {
         *self.answer.lock() = answer;
     }
 
-    /// What they are told.
+    /// The current source of the answers.
     #[must_use]
     pub fn answer(&self) -> ProbeAnswer {
         self.answer.lock().clone()

@@ -43,16 +43,16 @@ const CONNECTION_MAX: Duration = Duration::from_secs(10);
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; \
                       base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
-/// What the port needs of the agent, beside its reports.
+/// The HTTP port's interface to the agent, beside its reports.
 pub trait HttpHost: Send + Sync {
     /// The journal of events.
     fn events(&self) -> &Events;
 
-    /// Somebody has read the metrics.
+    /// Notes that the metrics were read.
     fn note_scrape(&self);
 }
 
-/// What stays the same for all requests.
+/// The data that all requests share.
 pub struct Site {
     /// The time.
     pub clocks: Clocks,
@@ -103,7 +103,7 @@ pub async fn run(
     }
 }
 
-/// What one connection gets to see.
+/// The data that one connection is served from.
 struct ServedView {
     report: Arc<StatusReport>,
     turned_at: Mono,

@@ -1,7 +1,7 @@
 //! The report as Prometheus text (exposition format 0.0.4).
 //!
-//! Each agent tells of itself and of the edges it owns; a whole mesh is scraped node by node, so
-//! that no number arrives twice.
+//! Each agent reports on itself and on its own edges; a whole mesh is scraped node by node, so that no number arrives
+//! twice.
 
 mod backup;
 mod registry;
@@ -109,7 +109,7 @@ fn node_metrics(text: &mut Scrape, report: &StatusReport, loop_age_ms: u64) {
     }
 }
 
-/// What matters to applications beside the node's state.
+/// The metrics that matter to applications, beside the node's state.
 fn serving_metrics(text: &mut Scrape, report: &StatusReport) {
     let home = report.home.mesh == Some(report.answered_by.node);
     text.plain(

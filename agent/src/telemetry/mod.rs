@@ -1,4 +1,4 @@
-//! What the agent tells the outside beside its status: the log, systemd, health, metrics and the page.
+//! The agent's outputs beside its status: the log, systemd, health, metrics and the page.
 //!
 //! Passes on what it is handed; nothing here decides anything.
 

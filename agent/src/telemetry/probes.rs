@@ -37,7 +37,7 @@ const FROM_ONE_MAX: usize = 16;
 /// How long a connection may last: answers come from memory.
 const CONNECTION_MAX: Duration = Duration::from_secs(2);
 
-/// What one request may have in its head: hyper takes no less.
+/// The maximum size of a request's head. hyper accepts no lower limit.
 const HEAD_BYTES_MAX: usize = 8 * 1024;
 
 /// After each connection. So a flood of them takes a few percent of one core from the database.
@@ -110,7 +110,7 @@ impl Connections {
     }
 }
 
-/// What one connection gets to see.
+/// The data that one connection is served from.
 struct ProbeView {
     report: Arc<StatusReport>,
     turned_at: Mono,

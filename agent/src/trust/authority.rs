@@ -51,7 +51,7 @@ pub enum AuthorityError {
     /// A request that must not be signed.
     #[error("the certificate request is refused: {0}")]
     Request(&'static str),
-    /// What an organisation has made can't be used.
+    /// An organisation's CA can't be used.
     #[error("the file with the CA can't be used: {0}")]
     Organisation(&'static str),
     /// The cryptography failed.
@@ -151,7 +151,7 @@ impl Authority {
 
     fn self_signed(params: CertificateParams, key: KeyPair) -> Result<Authority, AuthorityError> {
         let certificate = params.self_signed(&key)?.der().clone();
-        // What members can't read back would be a CA that only this node has.
+        // If members couldn't read it back, only this node would have the CA.
         names::parse_certificate(&certificate)?;
         Ok(Authority {
             certificate,
@@ -281,8 +281,8 @@ impl Authority {
     }
 }
 
-/// What every certificate and every request of a node says: its UUID as common name (the `cert`
-/// method of PostgreSQL maps it through pg_ident) and its host name.
+/// The fields of a node's certificates and requests: its UUID as common name (the `cert` method of PostgreSQL maps it
+/// through pg_ident) and its host name.
 pub fn node_params(node: NodeId) -> Result<CertificateParams, rcgen::Error> {
     let mut params = CertificateParams::default();
     params.distinguished_name = DistinguishedName::new();

@@ -48,10 +48,10 @@ pub enum CredentialsError {
         .0.display()
     )]
     Damaged(PathBuf),
-    /// What was to be installed is not for this node.
+    /// The certificate to install is not for this node.
     #[error("the certificate was not installed: {0}")]
     Unfit(&'static str),
-    /// What was to be installed proves nothing.
+    /// The certificate to install can't be verified.
     #[error("the certificate was not installed")]
     Unproven(#[from] Unproven),
     /// The cryptography failed.
@@ -104,7 +104,7 @@ pub struct Enrolment {
 pub struct Installed {
     /// The certificate that is presented.
     pub certificate: CertificateDer<'static>,
-    /// Its fingerprint.
+    /// The fingerprint.
     pub fingerprint: Fingerprint,
     /// `None` while the certificate is self-signed.
     pub enrolment: Option<Enrolment>,
@@ -173,7 +173,7 @@ impl Credentials {
         *self.known.write() = keys;
     }
 
-    /// Whom a client's certificate speaks for.
+    /// Verifies a client's certificate, and returns its identity.
     pub fn judge_client(
         &self,
         installed: &Installed,
@@ -184,7 +184,7 @@ impl Credentials {
         proven.or_else(|why| self.judge_key(certificate, why))
     }
 
-    /// Whom a server's certificate speaks for.
+    /// Verifies a server's certificate, and returns its identity.
     pub fn judge_server(
         &self,
         installed: &Installed,
@@ -217,7 +217,7 @@ impl Credentials {
         })
     }
 
-    /// What the key of the CA is known by that this node trusts.
+    /// The fingerprint of the trusted CA's key.
     #[must_use]
     pub fn authority(&self) -> Option<KeyPrint> {
         let current = self.current();
@@ -231,7 +231,7 @@ impl Credentials {
         self.node
     }
 
-    /// What this node's key is known by.
+    /// The fingerprint of this node's key.
     #[must_use]
     pub fn key_print(&self) -> KeyPrint {
         super::key_print(self.key.public_key_raw())
@@ -273,8 +273,8 @@ impl Credentials {
             .map(|enrolment| enrolment.not_after)
     }
 
-    /// A random number of this run of the agent: by it a node that dialled itself is told from
-    /// a twin, which has the same UUID and may have the same key.
+    /// A random number for this run of the agent. It distinguishes a node that has dialled itself from a clone, which
+    /// has the same UUID and may have the same key.
     #[must_use]
     pub fn run(&self) -> [u8; 16] {
         self.run
@@ -295,7 +295,7 @@ impl Credentials {
             .to_vec())
     }
 
-    /// Is it time for a new certificate: two thirds of this one's life are over?
+    /// Are two thirds of the certificate's lifetime over?
     #[must_use]
     pub fn needs_renewal(&self, now: Wall) -> bool {
         self.current().enrolment.as_ref().is_some_and(|enrolment| {
@@ -348,7 +348,7 @@ impl Credentials {
     }
 }
 
-/// What the two certificate files hold.
+/// The contents of the two certificate files.
 struct CertificateFiles {
     certificate: CertificateDer<'static>,
     ca: Vec<CertificateDer<'static>>,
@@ -458,7 +458,7 @@ fn open_key(path: &Path) -> Result<KeyPair, CredentialsError> {
     Ok(key)
 }
 
-/// What TLS configurations are made of.
+/// The inputs of the TLS configurations.
 struct Parts<'a> {
     key: &'a KeyPair,
     clocks: Clocks,

@@ -1,4 +1,4 @@
-//! Who this node is: its UUID, how often its agent has started, and its record's version.
+//! This node's identity: its UUID, how often its agent has started, and its record's version.
 //!
 //! Does not know what the identity is used for. The data epoch lives in the database.
 
@@ -13,7 +13,7 @@ use uuid::Uuid;
 /// and at most so many are skipped by a restart.
 const VERSION_BLOCK: u64 = 1_000;
 
-/// What `node.json` holds.
+/// The contents of `node.json`.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct IdentityFile {
@@ -66,8 +66,7 @@ impl Identity {
         })
     }
 
-    /// Who the node is whose files lie in `state_dir`, without a start of the agent; `None` where there
-    /// was none yet.
+    /// Reads the node's ID from `state_dir` without counting a start; `None` before the first start.
     pub fn known(state_dir: &Path) -> Result<Option<NodeId>, DurableError> {
         let stored = durable::read_json::<IdentityFile>(&state_dir.join("node.json"))?;
         Ok(stored.map(|stored| stored.node))

@@ -31,7 +31,7 @@ pub enum KeyringError {
         path.display()
     )]
     Damaged {
-        /// Which file.
+        /// The file's path.
         path: PathBuf,
         /// Why.
         source: Box<KeyringError>,

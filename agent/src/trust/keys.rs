@@ -51,7 +51,7 @@ impl KeySet {
         })
     }
 
-    /// What the CA's key is known by.
+    /// The fingerprint of the CA's key.
     pub fn fingerprint(&self) -> Result<KeyPrint, KeySetError> {
         let print = names::certified_key(self.authority.ca_der());
         Ok(print.ok_or(AuthorityError::Damaged)?)

@@ -1,4 +1,4 @@
-//! Who this node is, whom it believes, and with what it proves itself.
+//! This node's identity, its credentials, and the verification of peers.
 //!
 //! Files and cryptography only: must not know gRPC, and must not decide who is a member (the
 //! roster does). Secrets in here have no `Debug` and are wiped when they are dropped.
@@ -33,7 +33,7 @@ pub fn fingerprint(certificate_der: &[u8]) -> Fingerprint {
     sha256(certificate_der)
 }
 
-/// What a public key is known by, from the bytes that a certificate or a request has of it.
+/// The fingerprint of a public key, from its bytes in a certificate or a request.
 #[must_use]
 pub fn key_print(public_key: &[u8]) -> KeyPrint {
     KeyPrint(sha256(public_key))

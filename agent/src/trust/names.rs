@@ -19,7 +19,7 @@ use x509_parser::x509::X509Name;
 /// Largest certificate or request that is parsed, in bytes; ours are below 1 KiB.
 pub const DER_BYTES_MAX: usize = 8 * 1024;
 
-/// Whom a certificate of a cluster's CA speaks for.
+/// The identity in a certificate of a cluster's CA.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PeerName {
     /// The cluster.
@@ -97,7 +97,7 @@ pub fn find_extension(certificate_der: &[u8], oid: [u64; 3]) -> Option<&[u8]> {
     Some(found.value)
 }
 
-/// What a node's certificate has by default: the node's name and address.
+/// The default names in a node's certificate: its name and address.
 #[must_use]
 pub fn default_names(name: &Name, address: Option<IpAddr>) -> BTreeSet<String> {
     let address = address

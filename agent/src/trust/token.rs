@@ -13,10 +13,10 @@ use zeroize::{Zeroize, Zeroizing};
 
 /// The first part of every token; another number would be another format.
 const PREFIX: &str = "pgaa1";
-/// Longest text that is looked at: the longest token is 87 bytes, the rest is surrounding space.
+/// The maximum length of the input: the longest token is 87 bytes, the rest is surrounding space.
 const TEXT_BYTES_MAX: usize = 256;
 
-/// What is wrong with a token's text. Never shows any of it: a damaged secret is still one.
+/// The reason why a token's text is invalid. Never shows any of it: a damaged secret is still one.
 #[derive(Debug, Error, Clone, Copy, PartialEq, Eq)]
 pub enum BadToken {
     /// Not three parts, or another prefix.

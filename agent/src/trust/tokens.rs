@@ -49,10 +49,10 @@ pub enum TokenRefused {
     /// This node has never heard of it.
     #[error("this node does not know the token")]
     Unknown,
-    /// Its time is over.
+    /// The token has expired.
     #[error("the token has expired")]
     Expired,
-    /// Somebody took it back.
+    /// The token was revoked.
     #[error("the token was revoked")]
     Revoked,
     /// It was for so many machines, and they have joined.
@@ -60,7 +60,7 @@ pub enum TokenRefused {
     UsedUp,
 }
 
-/// What is known of one token; also what members tell one another.
+/// A token's state, which members also exchange.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct TokenEntry {
     /// The secret part.
@@ -151,7 +151,7 @@ fn stricter_limit<T: Ord>(one: Option<T>, other: Option<T>) -> Option<T> {
 /// One line of `token list`: everything but the secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct TokenListing {
-    /// Its id.
+    /// The id.
     pub id: TokenId,
     /// When it came to be on this node.
     pub created_at: Wall,

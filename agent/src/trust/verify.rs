@@ -1,4 +1,4 @@
-//! Whom a peer's certificate speaks for, decided once in each TLS handshake.
+//! Verifies a peer's certificate, once in each TLS handshake.
 //!
 //! A certificate that proves nothing is no reason to end the handshake: pairing starts from
 //! self-signed ones. It is marked instead, and every mesh call is refused on such a connection.
@@ -32,7 +32,7 @@ pub enum Unproven {
     /// Self-signed, or signed by somebody else.
     #[error("the certificate is not signed by this cluster's CA")]
     OtherAuthority,
-    /// Its time is over, or has not come.
+    /// The certificate has expired, or is not valid yet.
     #[error(
         "the certificate has expired or is not valid yet: compare the two clocks (timedatectl); \
          an agent renews its own certificate when it starts"
@@ -43,7 +43,7 @@ pub enum Unproven {
     NoName,
 }
 
-/// What a peer's identity rests on.
+/// The proof of a peer's identity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ProvenBy {
     /// The cluster's CA has signed the certificate.
@@ -52,10 +52,10 @@ pub enum ProvenBy {
     KnownKey,
 }
 
-/// What a verified certificate says.
+/// The identity from a verified certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Proven {
-    /// What proves it.
+    /// The proof of a peer's identity.
     pub by: ProvenBy,
     /// For whom it speaks.
     pub name: PeerName,
@@ -107,7 +107,7 @@ impl Verifier {
         })
     }
 
-    /// Whom a client's certificate speaks for.
+    /// Verifies a client's certificate, and returns its identity.
     pub fn client(
         &self,
         certificate: Option<&CertificateDer<'_>>,
@@ -121,7 +121,7 @@ impl Verifier {
         proven_identity(certificate)
     }
 
-    /// Whom a server's certificate speaks for.
+    /// Verifies a server's certificate, and returns its identity.
     pub fn server(
         &self,
         certificate: &CertificateDer<'_>,

@@ -1,4 +1,4 @@
-//! What becomes of WAL that is complete: kept in the repository, or let go.
+//! Decides whether completed WAL is archived or discarded.
 //!
 //! The owner archives; the others let it go, as a server does that has nothing to archive with.
 //! PostgreSQL keeps WAL for as long as archiving fails, until its disk is full. So there is a
@@ -12,10 +12,10 @@ use crate::policy::SlotPolicy;
 use crate::time::Wall;
 use serde::{Deserialize, Serialize};
 
-/// What lets WAL go ('' would make it pile up).
+/// The `archive_command` that discards WAL. With an empty one, WAL would accumulate.
 pub const DISCARD_COMMAND: &str = "/bin/true";
 
-/// What the server says of archiving.
+/// The server's archiver statistics and settings.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ArchiverFacts {
     /// Is `archive_mode` on? It takes a restart.
@@ -34,11 +34,11 @@ pub struct ArchiverFacts {
     pub waiting_since: Option<Wall>,
     /// When one was last archived, or let go.
     pub archived_at: Option<Wall>,
-    /// Which one.
+    /// The last archived segment.
     pub archived: Option<String>,
     /// When archiving one failed last.
     pub failed_at: Option<Wall>,
-    /// Which one.
+    /// The last segment that failed.
     pub failed: Option<String>,
 }
 
@@ -93,7 +93,7 @@ impl ArchiverFacts {
     }
 }
 
-/// What the agent must not forget about archiving.
+/// The persistent state of archiving.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Archiving {
     /// Since when every segment is archived; `None` while they are let go.
@@ -111,7 +111,7 @@ pub struct Archiving {
     pub until: Option<Wall>,
 }
 
-/// What is to be done about archiving.
+/// The next step of archiving.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ArchivingStep {
     /// All is as it should be.
@@ -200,7 +200,7 @@ pub fn decide_archiving(
     }
 }
 
-/// What a node does that archives, and is not to any more.
+/// Decides how a node stops archiving.
 fn stop_archiving(now: Wall, state: &Archiving, facts: &ArchiverFacts, on: bool) -> ArchivingStep {
     if state.since.is_none() {
         let idle = !state.let_go && !on;
@@ -238,7 +238,7 @@ impl Archiving {
         }
     }
 
-    /// What waits is let go. `until` is the latest moment that can be restored.
+    /// The pending WAL is discarded. `until` is the latest moment that can be restored.
     #[must_use]
     pub fn given_up(&self, until: Option<Wall>) -> Archiving {
         Archiving {
@@ -250,7 +250,7 @@ impl Archiving {
     /// Another node archives. `until` is the latest moment that can be restored.
     #[must_use]
     pub fn after_end(&self, until: Option<Wall>) -> Archiving {
-        // What was archived before it all began isn't in the repository.
+        // WAL from before archiving began isn't in the repository.
         let until = until.filter(|until| self.since.is_some_and(|since| since <= *until));
         Archiving {
             since: None,
@@ -270,7 +270,7 @@ impl Archiving {
         }
     }
 
-    /// What is archived leads to this moment.
+    /// Notes that the archived WAL reaches this moment.
     #[must_use]
     pub fn archived_until(&self, until: Option<Wall>) -> Archiving {
         Archiving {
@@ -279,7 +279,7 @@ impl Archiving {
         }
     }
 
-    /// The repository takes WAL again: archiving begins anew.
+    /// Restarts archiving when the repository takes WAL again.
     #[must_use]
     pub fn after_outage(&self) -> Archiving {
         Archiving {

@@ -1,4 +1,4 @@
-//! Who owns the backups: a sticky claim with an epoch, in its owner's record.
+//! Backup ownership: a sticky claim with an epoch, in its owner's record.
 //!
 //! There is no election. A node that sees no owner for the hand-over's time, and nobody before it
 //! among those who could be one, says that it is the owner now, with an epoch above every one it
@@ -38,26 +38,26 @@ pub struct BackupClaim {
 /// "This node shall own them": what an operator has said to any node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OwnerRequest {
-    /// Who.
+    /// The requested owner.
     pub target: NodeId,
     /// With this epoch; void when a claim has it or a higher one.
     pub epoch: u64,
 }
 
-/// What a node says of the backups in its record.
+/// The backup section of a node's record.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupAnnouncement {
     /// Could it own them?
     pub able: bool,
     /// Does it?
     pub claim: Option<BackupClaim>,
-    /// What an operator has said to it.
+    /// The operator's request for another owner.
     #[serde(rename = "wish")]
     pub owner_request: Option<OwnerRequest>,
     /// Up to when its WAL is in the repository, while it archives.
     pub archived_until: Option<Wall>,
-    /// The end of what was archived without a gap, where archiving has ended or begun anew and no
-    /// full backup has been taken since: what its stanza holds beyond can't be restored.
+    /// The end of the continuous WAL, if archiving has stopped or restarted since the last full backup. Later moments
+    /// in this stanza can't be restored.
     #[serde(default)]
     pub gap_since: Option<Wall>,
     /// Why its archiving or its backups fail, where they do, with what helps.
@@ -71,7 +71,7 @@ pub struct BackupAnnouncement {
 }
 
 impl BackupAnnouncement {
-    /// What it guarantees for its stanza.
+    /// The guaranteed coverage of the node's stanza.
     #[must_use]
     pub fn coverage(&self) -> Option<Coverage> {
         Some(Coverage {
@@ -85,7 +85,7 @@ impl BackupAnnouncement {
 /// One member, as the deciding node sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BackupCandidate {
-    /// Who.
+    /// The node's ID.
     pub node: NodeId,
     /// Does it answer?
     pub reachable: bool,
@@ -93,16 +93,16 @@ pub struct BackupCandidate {
     pub able: bool,
     /// Where the operator's preferences put it, 0 first; `None` where they exclude it.
     pub preference: Option<usize>,
-    /// Its claim.
+    /// The node's claim to own the backups.
     pub claim: Option<BackupClaim>,
-    /// An operator's wish that it carries.
+    /// The operator's request for another owner.
     pub owner_request: Option<OwnerRequest>,
 }
 
-/// What a node must not forget.
+/// The persistent state of a node's claim.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupRecord {
-    /// Its claim.
+    /// The node's claim to own the backups.
     pub claim: Option<BackupClaim>,
     /// The highest epoch it has heard of.
     pub highest: u64,
@@ -119,7 +119,7 @@ impl BackupRecord {
     }
 }
 
-/// What is decided about the claim.
+/// The decision about this node's claim.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ClaimVerdict {
     /// Nothing changes.
@@ -133,18 +133,18 @@ pub enum ClaimVerdict {
     },
     /// Another's claim is higher.
     Yield {
-        /// Whose.
+        /// The next owner.
         to: NodeId,
-        /// Its epoch.
+        /// The epoch.
         epoch: u64,
     },
     /// The configuration doesn't want this node to own them.
     Resign,
-    /// Whoever took over has what it needs: archiving ends here.
+    /// The successor has a full backup, so archiving ends here.
     Relieved,
 }
 
-/// Since when this node sees no owner. Lost with the agent: then it waits anew.
+/// Since when this node sees no owner. A restart of the agent restarts the wait.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Vacancy {
     since: Option<Mono>,
@@ -158,7 +158,7 @@ impl Vacancy {
     }
 }
 
-/// What a decision rests on.
+/// The inputs of a decision.
 #[derive(Debug, Clone, Copy)]
 pub struct ClaimInputs<'a> {
     /// Now.
@@ -222,7 +222,7 @@ pub fn decide_claim(
     }
 }
 
-/// What a node does that has a claim.
+/// Decides for a node that has a claim.
 fn decide_as_owner(
     inputs: &ClaimInputs<'_>,
     me: &BackupCandidate,
@@ -277,7 +277,7 @@ fn takeover_delay(
     Some(base.saturating_add(STAGGER.saturating_mul(before)))
 }
 
-/// Who has the highest claim, reachable or not.
+/// The member with the highest claim, even if it is unreachable.
 #[must_use]
 pub fn current_owner<'a>(inputs: &ClaimInputs<'a>) -> Option<&'a BackupCandidate> {
     let claimed = inputs.members.iter().filter_map(|m| Some((m.claim?, m)));
@@ -300,7 +300,7 @@ fn highest_claim(inputs: &ClaimInputs<'_>, ownership: &BackupRecord) -> u64 {
     highest_claimed_epoch(inputs).max(ownership.highest)
 }
 
-/// The highest epoch that was heard of, those of wishes among them.
+/// The highest known epoch, including those of operators' requests.
 #[must_use]
 pub fn highest_epoch(inputs: &ClaimInputs<'_>, ownership: &BackupRecord) -> u64 {
     let requested = newest_owner_request(inputs).map_or(0, |request| request.epoch);
@@ -314,7 +314,7 @@ fn is_relieved(inputs: &ClaimInputs<'_>, epoch: u64) -> bool {
         .any(|claim| claim.epoch >= epoch && claim.covered)
 }
 
-/// What becomes of the standing by a verdict. It has to be on disk before others hear of it.
+/// Applies a verdict to the persistent state. It has to be on disk before others hear of it.
 #[must_use]
 pub fn apply_verdict(
     ownership: &BackupRecord,

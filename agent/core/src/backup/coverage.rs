@@ -1,4 +1,4 @@
-//! Which moments are certain to be restorable, and which of them have the commits of all nodes.
+//! Coverage: the moments that are certain to be restorable, and which of them have the commits of all nodes.
 //!
 //! A restore yields what the owner had applied at that moment. While the owner lacked a node's changes, that is less than the
 //! mesh had committed: such a span is *partial*. Only the owner knows these spans and the last commit in its WAL, so it stores
@@ -22,7 +22,7 @@ const SPANS_MAX: usize = 16;
 /// pgBackRest rounds a backup's end down to a second.
 const ROUNDING_MS: i64 = 1_000;
 
-/// What an owner guarantees for its stanza.
+/// The moments that an owner guarantees for its stanza.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Coverage {
     /// The archived WAL has a commit after this moment.
@@ -100,7 +100,7 @@ impl LagSpans {
     }
 }
 
-/// What operators are shown, each by its first moment.
+/// The time spans that operators see, sorted by their start.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Restorable {
     /// Every moment can be restored, with the commits of all nodes.
@@ -113,7 +113,7 @@ pub struct Restorable {
 }
 
 impl Restorable {
-    /// What these stanzas of one mesh guarantee.
+    /// Combines the guarantees of one mesh's stanzas.
     #[must_use]
     pub fn of(stanzas: &[StanzaContents]) -> Restorable {
         let mut found = Restorable::default();

@@ -1,5 +1,5 @@
-//! Which backup is due, by what the repository holds: nothing is counted here, so that downtime,
-//! another owner and a repository that lost something all lead to what is missing.
+//! Derives the due backup from the repository's contents. It keeps no counter, so it is also right after downtime, a
+//! change of owner or a lost backup.
 
 use super::BackupKind;
 use super::repository::BackupSet;
@@ -15,8 +15,8 @@ pub enum DueReason {
     Scheduled(Wall),
 }
 
-/// What is due now, if anything. `next` gives the first time after another that the schedule of a
-/// kind names.
+/// Returns the backup that is due now, if any. `next` gives the first time after another that the schedule of a kind
+/// names.
 #[must_use]
 pub fn due_backup(
     now: Wall,

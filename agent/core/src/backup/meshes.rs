@@ -1,4 +1,4 @@
-//! Which mesh each stanza of a repository belongs to, and whose backups a restore may use.
+//! Assigns a repository's stanzas to meshes, and selects the backups that a restore may use.
 //!
 //! Each backup is labelled with its mesh and that mesh's ancestors. Releases up to 0.2.0 wrote no label. Such a stanza belongs
 //! to the mesh that knows its node; for everybody else it is a mesh of its own, with its node's ID.
@@ -26,9 +26,9 @@ pub struct MeshLabel {
 /// The mesh that reads the repository.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OwnMesh {
-    /// What its backups are labelled with.
+    /// The label of the mesh's backups.
     pub label: MeshLabel,
-    /// Its members, and the nodes that it has removed.
+    /// The members, and the nodes that it has removed.
     pub nodes: BTreeSet<NodeId>,
 }
 
@@ -47,7 +47,7 @@ impl OwnMesh {
     }
 }
 
-/// What a mesh in the repository is to the one that reads it.
+/// The relation of a mesh in the repository to the reader's mesh.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MeshRelation {
@@ -64,9 +64,9 @@ pub enum MeshRelation {
 /// The stanzas of one mesh.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MeshBackups {
-    /// Which mesh.
+    /// The label of the mesh's backups.
     pub label: MeshLabel,
-    /// What it is to the reader.
+    /// The relation of a mesh in the repository to the reader's mesh.
     pub relation: MeshRelation,
     /// Each has a backup, unless the mesh is the reader's.
     pub stanzas: Vec<StanzaContents>,
@@ -103,7 +103,7 @@ impl MeshBackups {
             .collect()
     }
 
-    /// Its place among these ancestors. Its stanzas may have got their label after the restore.
+    /// The mesh's index among these ancestors. Its stanzas may have got their label after the restore.
     fn generation(&self, ancestors: &[ClusterId]) -> Option<usize> {
         let is_meant = |id: &ClusterId| {
             *id == self.label.id || self.stanzas.iter().any(|it| stand_in_id(it) == Some(*id))
@@ -244,7 +244,7 @@ impl Meshes {
             .rfind(|mesh| mesh.ancestry().iter().any(|id| founded.contains(id)))
     }
 
-    /// Those that no restored mesh has succeeded. One that went on beside its descendant is the original of a drill.
+    /// The meshes from which no other was restored. One that went on beside its descendant is the original of a drill.
     /// A second restore from the same ancestor succeeds the first.
     fn heads(&self) -> Vec<&MeshBackups> {
         let is_succeeded = |mesh: &MeshBackups| {

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::time::Duration;
 
-/// What the operator wants of the backups.
+/// The operator's backup settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BackupPolicy {
     /// Is there a repository?
@@ -59,7 +59,7 @@ impl Default for BackupPolicy {
 #[serde(transparent)]
 pub struct Stanza(String);
 
-/// What every stanza of ours begins with.
+/// The prefix of all our stanzas.
 const PREFIX: &str = "pgaa-";
 
 impl Stanza {
@@ -79,7 +79,7 @@ impl Stanza {
         stanza.parts().map(|_| stanza.clone())
     }
 
-    /// Whose it is, and the system identifier of its cluster.
+    /// The stanza's node, and the system identifier of its cluster.
     #[must_use]
     pub fn parts(&self) -> Option<(NodeId, u64)> {
         let (node, system) = self.0.strip_prefix(PREFIX)?.split_once('-')?;
@@ -102,7 +102,7 @@ impl fmt::Display for Stanza {
     }
 }
 
-/// What a backup rests on.
+/// The type of backup: full, differential or incremental.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum BackupKind {

@@ -13,12 +13,12 @@ use std::collections::BTreeMap;
 /// takes nothing; with fewer, less is promised than there is.
 const MARKS_MAX: usize = 4_096;
 
-/// What a segment's name has, characters: timeline, and the two halves of its number.
+/// The length of a segment's name: timeline, and the two halves of its number.
 const NAME_LENGTH: usize = 24;
 
-/// The segment that a name in `pg_stat_archiver` tells of. Of a backup's history, or of one that is
-/// cut short, it is the segment before it in order, which was archived earlier. A timeline's history
-/// tells of none, and comes before all segments.
+/// The segment that a file name in `pg_stat_archiver` belongs to. Of a backup's history, or of one that is cut short,
+/// it is the segment before it in order, which was archived earlier. A timeline history file belongs to none, and sorts
+/// before all segments.
 #[must_use]
 pub fn segment_of(archived: &str) -> Option<&str> {
     let segment = archived.get(..NAME_LENGTH)?;

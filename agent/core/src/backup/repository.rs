@@ -1,4 +1,4 @@
-//! What lies in the repository, and from when to when it can be restored.
+//! The repository's contents, and the time spans that can be restored.
 //!
 //! The repository describes itself: everything here is read from it, so that each node sees the
 //! same, whoever owned the backups and whether it still lives.
@@ -11,12 +11,12 @@ use crate::ids::Lsn;
 use crate::time::Wall;
 use serde::{Deserialize, Serialize};
 
-/// What one node's cluster has in the repository.
+/// The backups and WAL of one node's cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StanzaContents {
-    /// Its name.
+    /// The stanza's name.
     pub stanza: Stanza,
-    /// Its backups, the oldest first.
+    /// The backups, the oldest first.
     pub backups: Vec<BackupSet>,
     /// The newest segment of its WAL, where there is any.
     pub wal_last: Option<String>,
@@ -33,7 +33,7 @@ pub struct StanzaContents {
     /// The mesh that its backups are labelled with.
     #[serde(default)]
     pub mesh: Option<MeshLabel>,
-    /// What its owner guarantees, if that is known.
+    /// The owner's guarantee, if it is known.
     #[serde(default)]
     pub coverage: Option<Coverage>,
     /// The `[restore]` section by which its mesh was founded, in one word.
@@ -46,7 +46,7 @@ pub struct StanzaContents {
 pub struct BackupSet {
     /// pgBackRest's name for it, "20260101-010000F".
     pub label: String,
-    /// What it rests on.
+    /// The type of backup: full, differential or incremental.
     pub kind: BackupKind,
     /// When it began.
     pub started_at: Wall,
@@ -58,7 +58,7 @@ pub struct BackupSet {
     pub wal_stop: Lsn,
     /// The size of the database, bytes.
     pub size_bytes: u64,
-    /// What it takes in the repository by itself, bytes.
+    /// The backup's own size in the repository, in bytes.
     pub stored_bytes: u64,
     /// Were there pages with wrong checksums?
     pub damaged_pages: bool,
@@ -91,8 +91,8 @@ pub struct Gap {
     pub until: Wall,
 }
 
-/// What the repository alone doesn't show: how far each node's WAL came since it was listed, and
-/// where a gap is that no backup notes yet. `word_of` is what the node of a stanza last said.
+/// Adds the nodes' announcements to a listing: newer WAL, and gaps that no backup records yet. `word_of` is what the
+/// node of a stanza last said.
 #[must_use]
 pub fn with_announcements(
     mut contents: Vec<StanzaContents>,
@@ -154,7 +154,7 @@ pub fn reach_of(contents: &StanzaContents, backup: &BackupSet) -> Option<Wall> {
     Some(until.max(backup.stopped_at))
 }
 
-/// What lies between the windows, whoever's they are.
+/// The gaps between the windows of all owners.
 #[must_use]
 pub fn gaps_between(windows: &[RestoreWindow]) -> Vec<Gap> {
     let mut spans: Vec<(Wall, Wall)> = windows.iter().map(|w| (w.from, w.until)).collect();

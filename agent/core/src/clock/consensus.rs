@@ -1,5 +1,5 @@
-//! Which clocks agree, and which is the odd one out: Marzullo's intersection of intervals
-//! (Marzullo, Owicki 1983; NTP's selection rests on it).
+//! Finds the clocks that agree, and the outliers, by Marzullo's intersection of intervals (Marzullo, Owicki 1983; NTP's
+//! selection rests on it).
 
 use super::interval::{Interval, signed_micros};
 use crate::ids::NodeId;
@@ -30,7 +30,7 @@ pub struct Consensus {
     pub clocks: usize,
     /// How many of them are in a largest group.
     pub agree: usize,
-    /// What each largest group has in common; more than one when there is a tie.
+    /// The intersection of each largest group; more than one when there is a tie.
     groups: Vec<Interval>,
 }
 

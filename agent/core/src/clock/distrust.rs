@@ -7,7 +7,7 @@ use crate::time::Wall;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// So many periods are kept; the oldest go.
+/// The maximum number of periods. The oldest are dropped.
 pub const PERIODS_MAX: usize = 500;
 
 /// Two nodes, the lesser UUID first.
@@ -27,7 +27,7 @@ pub struct Period {
     pub offset_us: i64,
 }
 
-/// What has changed.
+/// A change in whether two clocks agree.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TrustChange {
     /// Two clocks are too far apart now, by so much.

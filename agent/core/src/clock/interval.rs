@@ -51,7 +51,7 @@ impl Interval {
         }
     }
 
-    /// What lies in both; `None` when nothing does.
+    /// The intersection; `None` if it is empty.
     #[must_use]
     pub fn intersection(self, other: Interval) -> Option<Interval> {
         let lo_us = self.lo_us.max(other.lo_us);

@@ -1,11 +1,9 @@
-//! What happens to a clock between two looks at it: it is set, the machine sleeps, or everything
-//! stands still.
+//! Detects clock jumps between two readings: a step, a suspend or a pause.
 //!
-//! The kernel's clocks tell them apart. Slewing (NTP's way of small corrections) moves wall,
-//! monotonic and boot clock alike, so that only a *step* changes the wall clock against the boot
-//! clock. Suspending stops the monotonic clock and not the boot clock. A paused virtual machine
-//! whose clocks go on, or a stopped process, shows as a look that comes far too late. One whose
-//! clocks stopped as well sees nothing itself: its peers do, and then whatever sets its clock.
+//! The kernel's clocks tell them apart. Slewing (NTP's way of small corrections) moves wall, monotonic and boot clock
+//! alike, so that only a *step* changes the wall clock against the boot clock. Suspending stops the monotonic clock and
+//! not the boot clock. A paused virtual machine whose clocks go on, or a stopped process, shows as a very late reading.
+//! One whose clocks stopped as well sees nothing itself: its peers do, and then whatever sets its clock.
 
 use std::time::Duration;
 
@@ -27,7 +25,7 @@ pub struct Ticks {
     pub boot_us: i64,
 }
 
-/// What has happened.
+/// The kind and size of a jump.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ClockJump {
     /// The wall clock was set by so much.
@@ -38,14 +36,14 @@ pub enum ClockJump {
     Stalled(Duration),
 }
 
-/// Remembers the last look.
+/// Remembers the last reading.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct JumpDetector {
     last: Option<Ticks>,
 }
 
 impl JumpDetector {
-    /// Compares with the last look, which was to be `period` ago.
+    /// Compares with the last reading, which should be `period` old.
     pub fn detect(&mut self, now: Ticks, period: Duration) -> Vec<ClockJump> {
         let Some(last) = self.last.replace(now) else {
             return Vec::new();

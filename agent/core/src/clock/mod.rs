@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// What can be said of a clock.
+/// The quality of a clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, Default)]
 #[serde(rename_all = "lowercase")]
 pub enum ClockVerdict {
@@ -70,7 +70,7 @@ pub enum ClockSource {
 }
 
 impl ClockSource {
-    /// Its name for people.
+    /// The name for people.
     #[must_use]
     pub fn label(self) -> &'static str {
         match self {
@@ -102,7 +102,7 @@ pub struct ClockReading {
     /// Why it isn't better.
     #[serde(default)]
     pub cause: ClockCause,
-    /// Who said so.
+    /// The time source that reported it.
     pub source: ClockSource,
     /// Estimated offset from true time, microseconds; positive when this clock is ahead.
     pub offset_us: i64,
@@ -120,7 +120,7 @@ pub const OFFSET_MAX_DEFAULT: Duration = Duration::from_millis(50);
 /// A pair that was not measured for so long says nothing.
 pub const PAIR_AGE_MAX: Duration = Duration::from_secs(60);
 
-/// What clocks must be like.
+/// The requirements for clocks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ClockPolicy {
     /// The largest error bound that counts as synchronized.
@@ -163,10 +163,10 @@ impl ClockPolicy {
     }
 }
 
-/// What is known of this node's clock.
+/// The measurements of this node's clock.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ClockView {
-    /// What its own source says.
+    /// The reading of the local time source.
     pub local: ClockReading,
     /// How far the clocks of the others are ahead of it.
     pub pairs: BTreeMap<NodeId, PairReading>,

@@ -24,7 +24,7 @@ pub const DRIFT_PPM: u64 = 200;
 /// Samples older than this say less than the newest: their drift is wider than a round trip.
 const AGE_MAX: Duration = Duration::from_secs(120);
 
-/// So many samples are kept.
+/// The maximum number of samples.
 const SAMPLES_MAX: usize = 32;
 
 /// A reading of two clocks of one machine at the same moment.
@@ -87,7 +87,7 @@ struct Sample {
     round_trip_us: u64,
 }
 
-/// What a sample did to the window.
+/// The effect of a sample on the window.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SampleOutcome {
     /// It fits what was known.

@@ -1,11 +1,11 @@
-//! What a node's own source of time says of its clock, judged; and kept from flapping.
+//! Evaluates the local time source's report, with hysteresis.
 
 use super::{ClockCause, ClockReading, ClockSource, ClockVerdict};
 
-/// What a source of time reports, before it is judged. Seconds where not said otherwise.
+/// A time source's raw report. Seconds where not said otherwise.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct SourceReport {
-    /// Who reports.
+    /// The time source that reported it.
     pub source: ClockSource,
     /// Does it follow something (chrony: leap status other than "Not synchronised" and a
     /// reference; kernel: STA_UNSYNC clear)?
@@ -25,7 +25,7 @@ pub struct SourceReport {
     pub reachable: Option<bool>,
 }
 
-/// So many update intervals without a new one are too many.
+/// The number of missed updates after which a source is stale.
 const INTERVALS_MAX: f64 = 4.0;
 
 /// The shortest interval that counts: chrony's shortest usual one, seconds.
@@ -70,7 +70,7 @@ pub fn evaluate_report(report: &SourceReport, error_us_max: u64) -> ClockReading
     }
 }
 
-/// So many readings in a row have to say the same before another verdict counts.
+/// The number of equal consecutive readings that change the verdict.
 const IN_A_ROW: u32 = 2;
 
 /// An error bound that is this many times too large counts at once.

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 pub struct Commit {
     /// Where its commit record begins in the provider's WAL.
     pub lsn: Lsn,
-    /// Its number there.
+    /// The transaction's ID on the provider.
     pub xid: u32,
     /// When its author committed it, microseconds since 1970.
     pub at_us: i64,
@@ -39,9 +39,9 @@ pub struct WorkerFailure {
     pub sqlstate: String,
     /// The server's words.
     pub message: String,
-    /// Its detail: "Key (email)=(x) already exists."
+    /// The error's detail: "Key (email)=(x) already exists."
     pub detail: String,
-    /// What was being applied ("INSERT").
+    /// The operation that was being applied ("INSERT").
     pub action: Option<String>,
     /// The table, as its own node calls it.
     pub relation: Option<String>,
@@ -53,7 +53,7 @@ pub struct WorkerFailure {
     /// Does the next worker start at once, and write its rows one by one?
     #[serde(default)]
     pub is_retried_at_once: bool,
-    /// Of the transaction's latest schema change, the columns that give its place among the others.
+    /// The columns that order the transaction's latest schema change among the others.
     pub schema_change: Option<RowValues>,
 }
 

@@ -1,4 +1,4 @@
-//! What is told of conflicts: a few numbers in the status, and the answer of `pgaa-agent conflict list`.
+//! Conflict reports: a few numbers in the status, and the answer of `pgaa-agent conflict list`.
 //!
 //! Field names are a public schema, as those of the status are.
 
@@ -14,7 +14,7 @@ pub const SCHEMA_VERSION: u32 = 1;
 pub struct ConflictCounts {
     /// Changes that met a row of another node, or none.
     pub lines: u64,
-    /// Those in which neither node knew of the other's change.
+    /// The conflicts in which neither node knew of the other's change.
     pub conflicts: u64,
     /// Ordinary updates of a row that another node had written last: no conflict.
     pub ordinary: u64,
@@ -44,16 +44,16 @@ pub struct ConflictsReport {
     pub gap: Option<String>,
 }
 
-/// What is asked for.
+/// The filters of a conflict report.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ConflictQuery {
     /// Conflicts since then.
     pub since: Wall,
-    /// Of this table only: "schema.table", or the table alone.
+    /// The table to select: "schema.table", or the table alone.
     pub table: Option<String>,
     /// Between these two nodes only, by name.
     pub pair: Option<(String, String)>,
-    /// So many single conflicts at most.
+    /// The maximum number of listed conflicts.
     pub limit: u32,
 }
 
@@ -62,7 +62,7 @@ pub struct ConflictQuery {
 pub struct ConflictReport {
     /// [`SCHEMA_VERSION`].
     pub schema_version: u32,
-    /// Who answers: each node meets the conflicts of the changes that come to it.
+    /// The reporting node. Each node records the conflicts of the changes that it receives.
     pub node: String,
     /// When.
     pub at: Wall,
@@ -78,7 +78,7 @@ pub struct ConflictReport {
     pub pairs: Vec<HotSpot>,
     /// Single ones, newest first.
     pub conflicts: Vec<ShownConflict>,
-    /// What would make them fewer.
+    /// Advice on reducing conflicts.
     pub advice: Vec<String>,
     /// Comments that would end some.
     #[serde(default)]
@@ -112,7 +112,7 @@ impl Suggestion {
     }
 }
 
-/// Something with many conflicts.
+/// A table or key with many conflicts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HotSpot {
     /// "public.orders", "public.orders id=5", "db1 - db2".
@@ -150,7 +150,7 @@ const HOT_PERCENT: u64 = 50;
 /// Fewer conflicts than this show no pattern.
 const PATTERN_MIN: u64 = 10;
 
-/// What would make conflicts fewer, as far as the numbers say.
+/// Advice on reducing conflicts.
 #[must_use]
 pub fn conflict_advice(report: &ConflictReport) -> Vec<String> {
     let total = report.counts.conflicts;

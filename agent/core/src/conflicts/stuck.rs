@@ -18,7 +18,7 @@ pub const SILENT_MAX: Duration = Duration::from_secs(240);
 pub struct StuckReason {
     /// In words.
     pub why: String,
-    /// Who is resynchronised because of it.
+    /// The end of the edge that has to be resynchronised.
     pub diverged: Option<Diverged>,
 }
 
@@ -27,7 +27,7 @@ pub struct StuckReason {
 pub struct StuckEdge {
     /// The last failure.
     pub failure: WorkerFailure,
-    /// Whose stream it is, where that is known.
+    /// The stream's provider, if it is known.
     pub provider: Option<NodeId>,
     /// Since when it fails at this transaction.
     pub since: Mono,
@@ -37,7 +37,7 @@ pub struct StuckEdge {
     pub times: u32,
     /// Why the agent doesn't go past it by itself, where that was decided.
     pub unsettled: Option<StuckReason>,
-    /// Whose locks it waits for, in words.
+    /// A description of the sessions whose locks it waits for.
     pub lock_holders: Vec<String>,
 }
 
@@ -90,13 +90,13 @@ impl StuckEdge {
         self.waits_for_lock() || self.waits_for_index()
     }
 
-    /// Who is resynchronised because of it.
+    /// The end of the edge that has to be resynchronised.
     #[must_use]
     pub fn diverged(&self) -> Option<Diverged> {
         self.unsettled.as_ref()?.diverged
     }
 
-    /// What PostgreSQL says.
+    /// PostgreSQL's error message.
     #[must_use]
     pub fn reason(&self) -> String {
         match self.failure.detail.is_empty() {
@@ -198,8 +198,8 @@ impl StuckEdges {
         self.edges.is_empty()
     }
 
-    /// What status says on the node `own`. `names` tells what a node is called, `held` how much WAL it holds back
-    /// for this one, in words.
+    /// The findings for `status` on the node `own`. `names` tells what a node is called, `held` how much WAL it holds
+    /// back for this one, in words.
     #[must_use]
     pub fn findings(
         &self,
@@ -266,7 +266,7 @@ impl StuckEdges {
     }
 }
 
-/// What makes two failures the same.
+/// The fields by which two failures count as the same.
 fn failure_identity(failure: &WorkerFailure) -> (Option<Lsn>, &str) {
     let commit = failure.commit.map(|commit| commit.lsn);
     // Without a transaction it is the words that say what fails.
@@ -290,7 +290,7 @@ fn describe_change(failure: &WorkerFailure) -> String {
     text
 }
 
-/// What PostgreSQL says, and why the agent can't settle it.
+/// PostgreSQL's error message, and why the agent can't resolve it.
 fn failure_message(stuck: &StuckEdge) -> String {
     let mut text = stuck.reason();
     if let Some(StuckReason { why, .. }) = &stuck.unsettled {

@@ -11,9 +11,9 @@ use serde::{Deserialize, Serialize};
 /// One of them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UndecidedConflict {
-    /// Its number on this node.
+    /// The conflict's number on this node.
     pub id: i64,
-    /// Who has written the older row.
+    /// The author of the older row.
     pub provider: NodeId,
     /// The table, quoted where needed.
     pub quoted: String,
@@ -21,11 +21,11 @@ pub struct UndecidedConflict {
     pub key: Key,
     /// The transaction here that has written the later row.
     pub local_xid: u32,
-    /// What differs in the later row, for people.
+    /// The differing values of the later row, for display.
     pub later: String,
-    /// What differs in the older one.
+    /// The differing values of the older row.
     pub older: String,
-    /// What its author has sent of the older row. Empty if that was too large, and `None` from earlier releases.
+    /// The older row, as its author sent it. Empty if that was too large, and `None` from earlier releases.
     pub row: Option<RowValues>,
 }
 
@@ -49,7 +49,7 @@ impl UndecidedConflict {
         )
     }
 
-    /// What status says.
+    /// The finding for `status`.
     #[must_use]
     pub fn finding(&self, provider: &str) -> Finding {
         Finding {

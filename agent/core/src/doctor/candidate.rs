@@ -1,4 +1,4 @@
-//! What a mesh would need of a database that is in none.
+//! Checks whether a standalone database is fit for a mesh.
 
 use super::{Check, CheckLine, Checkup, DatabaseFacts};
 use crate::guard::format_size;

@@ -36,21 +36,21 @@ impl fmt::Display for Names {
 /// An open transaction of an application.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct OpenTransaction {
-    /// Its role.
+    /// The session's role.
     pub role: String,
-    /// Its age.
+    /// The age in seconds.
     pub age_s: u64,
     /// The statement that ends it.
     pub end: String,
 }
 
-/// What any role can read of a database.
+/// The facts of a database that any role can read.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
 #[serde(default)]
 pub struct DatabaseFacts {
-    /// Its name.
+    /// The database's name.
     pub name: String,
-    /// Its size.
+    /// The database's size.
     pub size_bytes: u64,
     /// `server_version_num`.
     pub version_num: u32,
@@ -72,7 +72,7 @@ pub struct DatabaseFacts {
     pub unlogged: Names,
     /// Sequences that feed columns.
     pub sequences: Names,
-    /// Those whose column is narrower than `bigint`.
+    /// The sequences whose column is narrower than `bigint`.
     pub narrow_sequences: Names,
     /// Counted up to one more than [`crate::unreplicated::LARGE_OBJECTS_MAX`].
     pub large_objects: u64,

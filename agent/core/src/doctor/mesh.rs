@@ -31,15 +31,15 @@ const DAY_MS: i64 = 86_400_000;
 pub struct MeshFacts<'a> {
     /// This node's status.
     pub report: &'a StatusReport,
-    /// Its database.
+    /// The facts of the node's database.
     pub database: DatabaseFacts,
-    /// Its server.
+    /// The facts of the node's server.
     pub server: ServerFacts,
     /// The servers of the other members by name, or why one can't be read.
     pub others: Vec<(String, Result<ServerFacts, String>)>,
     /// The machine's memory.
     pub memory_bytes: u64,
-    /// What the server may use of this machine.
+    /// The resources that the server may use.
     pub machine: Resources,
     /// The tables with the most conflicts in the last day.
     pub hot_tables: Vec<HotSpot>,
@@ -47,7 +47,7 @@ pub struct MeshFacts<'a> {
     pub suggestions: Vec<Suggestion>,
     /// Does only the home take writes?
     pub has_one_writer: bool,
-    /// Whom commits wait for.
+    /// The settings for synchronous replication.
     pub durability: DurabilityPolicy,
     /// How long ago the metrics were read, if ever.
     pub scrape_age: Option<Duration>,

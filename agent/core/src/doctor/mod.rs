@@ -28,7 +28,7 @@ pub struct Checkup {
     pub schema_version: u32,
     /// The worst of all lines.
     pub health: Health,
-    /// What was checked, in words.
+    /// The subject of the check, for display.
     pub subject: String,
     /// One line for each check that passes, and one for each problem.
     pub checks: Vec<CheckLine>,
@@ -86,7 +86,7 @@ impl Check {
         self.add(Health::Degraded, text, command);
     }
 
-    /// Its problems, or else one line that says why it passes.
+    /// Returns the problems, or else one line that says why the check passes.
     fn or_ok(mut self, text: impl Into<String>) -> Vec<CheckLine> {
         if self.problems.is_empty() {
             self.add(Health::Ok, text, "");

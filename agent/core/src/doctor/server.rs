@@ -19,13 +19,13 @@ const SPILLED_PART: u64 = 10;
 /// A slot that nobody reads.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct IdleSlot {
-    /// Its name, which is lower-case letters, digits and underscores.
+    /// The name, which is lower-case letters, digits and underscores.
     pub name: String,
     /// The WAL that it retains.
     pub retained_bytes: u64,
 }
 
-/// What a superuser reads of a node's server.
+/// The facts of a server that only a superuser can read.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
 #[expect(missing_docs, reason = "most are named after PostgreSQL's settings")]
 pub struct ServerFacts {
@@ -33,14 +33,14 @@ pub struct ServerFacts {
     pub logical_decoding_work_mem_bytes: u64,
     pub shared_buffers_bytes: u64,
     pub work_mem_bytes: u64,
-    /// What all autovacuum workers may use together.
+    /// The memory limit of all autovacuum workers together.
     pub autovacuum_bytes: u64,
     pub max_connections: u64,
     /// By the mesh's slots, since their statistics were reset.
     pub decoded_bytes: u64,
     pub spilled_bytes: u64,
     pub spilled_transactions: u64,
-    /// Those that aren't the mesh's.
+    /// The idle slots that aren't the mesh's.
     pub idle_slots: Vec<IdleSlot>,
     /// Settings that should be equal on all nodes: the value, and whether a file sets it.
     pub settings: BTreeMap<String, (String, bool)>,

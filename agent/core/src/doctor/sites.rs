@@ -1,4 +1,4 @@
-//! What the loss of each site would cost with the present layout.
+//! Checks what the loss of each site would cost with the present layout.
 
 use super::{Check, CheckLine};
 use crate::durability::DurabilityPolicy;

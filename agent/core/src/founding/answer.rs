@@ -1,4 +1,4 @@
-//! What this node answers to the questions of others.
+//! Answers other nodes' founding requests.
 
 use super::machine::{Founding, Promise};
 use super::obstacle::{FoundingObstacle, candidate_rank};
@@ -163,8 +163,8 @@ impl Founding {
         self.durable.promise = Some(promise);
     }
 
-    /// Voids what was promised to a candidate for this ballot or an earlier one, and remembers
-    /// the ballot, so that a question still on its way is recognised.
+    /// Voids the promise to a candidate for this ballot or an earlier one. The ballot is remembered, so that a delayed
+    /// request is recognised.
     pub(super) fn void_promise(&mut self, candidate: NodeId, ballot: Ballot) {
         let held = self.durable.promise.as_ref();
         let voided = held.is_some_and(|p| p.candidate == candidate && p.ballot <= ballot);

@@ -1,5 +1,5 @@
-//! What others have said, and which addresses answer. All of it is forgotten in a crash, and
-//! none of it is enough to found a cluster.
+//! The address book: peers' hellos, and which addresses answer. All of it is forgotten in a crash, and none of it is
+//! enough to found a cluster.
 
 use super::{DataHeld, Hello};
 use crate::ids::{ClusterId, NodeId};
@@ -35,7 +35,7 @@ pub(super) struct Peer {
 /// One address that is dialled.
 #[derive(Debug, Clone, Default)]
 pub(super) struct DialState {
-    /// Who answered there last.
+    /// The node that last answered at the address.
     node: Option<NodeId>,
     /// Has any attempt ended?
     tried: bool,
@@ -118,8 +118,8 @@ impl FoundingBook {
         }
     }
 
-    /// Does a hello come too late: from an earlier life of its sender, or from before it became
-    /// a member? A machine that was rolled back is heard again once it has been forgotten.
+    /// Is a hello outdated: from an earlier run of its sender, or from before it became a member? A machine that was
+    /// rolled back is heard again once it has been forgotten.
     fn is_outdated(&self, now: Mono, hello: &Hello) -> bool {
         self.peers.get(&hello.node).is_some_and(|peer| {
             let known = (peer.hello.generation, peer.hello.cluster.is_some());
@@ -289,7 +289,7 @@ impl FoundingBook {
             .map_or_else(|| node.short(), |peer| peer.hello.name.to_string())
     }
 
-    /// Who answered at an address last.
+    /// The node that last answered at the address.
     pub(super) fn node_at(&self, at: SocketAddr) -> Option<NodeId> {
         self.lanes.get(&at).and_then(|lane| lane.node)
     }

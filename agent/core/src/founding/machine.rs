@@ -16,8 +16,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use uuid::Uuid;
 
-/// What a node must remember through a crash. The shell writes it where [`FoundingStep::persist`] or
-/// [`Founding::answer_request`] says so.
+/// The state that survives a crash. The shell writes it where [`FoundingStep::persist`] or [`Founding::answer_request`]
+/// says so.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct StoredFounding {
     /// The highest ballot seen of each candidate; an older one is refused.
@@ -49,13 +49,13 @@ pub struct Promise {
 pub struct FoundingQuestion {
     /// Where.
     pub to: SocketAddr,
-    /// Who is thought to be there; somebody else may answer all the same.
+    /// The expected node; another one may answer.
     pub node: Option<NodeId>,
-    /// What.
+    /// The request to send.
     pub request: Request,
 }
 
-/// What is to be done after a tick.
+/// The actions that follow a tick.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 #[must_use]
 pub struct FoundingStep {
@@ -91,8 +91,8 @@ pub struct Founding {
 }
 
 impl Founding {
-    /// Picks up where the durable state says. `me.generation` must be higher than at any earlier
-    /// start: it is what makes the ballots of an earlier life void.
+    /// Picks up where the durable state says. `me.generation` must be higher than at any earlier start, which voids the
+    /// ballots of earlier runs.
     #[must_use]
     pub fn restore(me: Hello, policy: &Policy, durable: StoredFounding) -> Founding {
         let resolved = match &policy.founding_set {
@@ -163,15 +163,15 @@ impl Founding {
         }
     }
 
-    /// What the seeds resolve to, where they may resolve to something else later.
+    /// The seeds' current addresses, which may change.
     #[must_use]
     pub fn resolved(&self) -> &[SocketAddr] {
         self.resolved.as_deref().unwrap_or_default()
     }
 
-    /// Tells where members of this node's cluster answer now, by whatever way. Nothing at such an address can
-    /// have been made anew: a member has no reason to say hello there, and the token that a hello takes
-    /// may have expired long ago.
+    /// Tells where members of this node's cluster answer now, by whatever way. A machine at such an address can't have
+    /// been reinstalled: a member has no reason to say hello there, and the token that a hello takes may have expired
+    /// long ago.
     pub fn set_answering(&mut self, members: BTreeSet<SocketAddr>) {
         self.answering = members;
     }
@@ -183,7 +183,7 @@ impl Founding {
         seeds.any(|seed| seed.ip().to_canonical() == address)
     }
 
-    /// What must be on disk.
+    /// The state that must be on disk.
     #[must_use]
     pub fn durable(&self) -> &StoredFounding {
         &self.durable
@@ -194,7 +194,7 @@ impl Founding {
         self.unsaved = false;
     }
 
-    /// What this node says of itself now.
+    /// This node's current hello.
     #[must_use]
     pub fn hello(&self) -> Hello {
         let mut hello = self.me.clone();
@@ -208,7 +208,7 @@ impl Founding {
         hello
     }
 
-    /// Decides anew, and says what is to be done. `uuids` mints random UUIDs.
+    /// Reevaluates the state, and returns the actions. `uuids` mints random UUIDs.
     pub fn tick(&mut self, now: Mono, uuids: &mut dyn FnMut() -> Uuid) -> FoundingStep {
         self.started.get_or_insert(now);
         self.book.expire(now);

@@ -39,7 +39,7 @@ use std::net::SocketAddr;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, Default)]
 #[serde(rename_all = "lowercase")]
 pub enum DataHeld {
-    /// PostgreSQL has not been looked at yet.
+    /// PostgreSQL has not been observed yet.
     #[default]
     Unknown,
     /// No rows.
@@ -48,12 +48,12 @@ pub enum DataHeld {
     Rows,
 }
 
-/// What a node says of itself to another before they share a cluster.
+/// A node's introduction to a peer with which it shares no cluster yet.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
-    /// Who it is.
+    /// The node's ID.
     pub node: NodeId,
-    /// Its name.
+    /// The node's name.
     pub name: Name,
     /// The cluster's name in its configuration.
     pub cluster_name: Name,
@@ -61,7 +61,7 @@ pub struct Hello {
     pub endpoints: Endpoints,
     /// How often its agent has started.
     pub generation: u64,
-    /// Its database's epoch.
+    /// The database's epoch.
     pub epoch: DataEpoch,
     /// PostgreSQL's system identifier; 0 while unknown.
     pub system_identifier: u64,
@@ -101,14 +101,14 @@ pub enum Request {
     AskPromise {
         /// The candidate.
         hello: Hello,
-        /// Which candidacy.
+        /// The candidacy's ballot.
         ballot: Ballot,
     },
     /// I withdraw: the promise of this ballot, and of any earlier one, is void.
     ReleasePromise {
         /// The candidate.
         candidate: NodeId,
-        /// Which candidacy.
+        /// The candidacy's ballot.
         ballot: Ballot,
     },
     /// The cluster is founded, and you are in it.
@@ -131,13 +131,13 @@ pub enum Response {
     },
     /// I can't: I am another's, or a member, or not what you think.
     PromiseHeld {
-        /// Who has the promise; the answering node itself when nobody has.
+        /// The holder of the promise, or the answering node if there is none.
         holder: NodeId,
         /// Why, for people.
         reason: String,
     },
     /// Whatever you had of me, you have it no more.
     Released,
-    /// I obey the decree.
+    /// The decree is accepted.
     Accepted,
 }

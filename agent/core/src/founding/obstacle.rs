@@ -28,7 +28,7 @@ pub(super) enum FoundingObstacle {
     TwoClusters([(ClusterId, SocketAddr); 2]),
     /// Nobody answers who could let this founding member in.
     Orphaned { name: String, founder: NodeId },
-    /// PostgreSQL has not been looked at.
+    /// PostgreSQL has not been observed yet.
     DataUnknown,
     /// The seeds resolve to nothing yet.
     Unresolved,
@@ -248,8 +248,7 @@ impl Founding {
         found
     }
 
-    /// What a member has to say about founding: nothing, unless another cluster is about, or
-    /// nobody is left to let it in.
+    /// A member's founding obstacles: none, unless there is another cluster, or no node is left to enrol it.
     pub(super) fn obstacles_of_a_member(&self, now: Mono) -> Vec<FoundingObstacle> {
         let Some(ours) = self.cluster() else {
             return Vec::new();
@@ -290,7 +289,7 @@ impl Founding {
         (!helped).then_some(decree)
     }
 
-    /// Why this node is set apart, if it is.
+    /// The reason for this node's quarantine, if any.
     pub(super) fn quarantine_reason(&self, now: Mono) -> Option<String> {
         let heard = self.clusters_heard(now);
         if let Some(two @ FoundingObstacle::TwoClusters(_)) = heard.first() {
@@ -326,7 +325,7 @@ impl Founding {
         }
     }
 
-    /// What is wrong with the founding set itself.
+    /// The problems of the founding set itself.
     fn wrong_set(&self) -> Option<FoundingObstacle> {
         let expect = self.me.expect;
         match (&self.set, &self.resolved) {
@@ -365,7 +364,7 @@ impl Founding {
         1 + forming.count() + unheard.len()
     }
 
-    /// What is wrong with the nodes that were heard.
+    /// The problems of the peers that have answered.
     fn wrong_peers(&self) -> Vec<FoundingObstacle> {
         let mut found = Vec::new();
         let forming = self
@@ -397,7 +396,7 @@ impl Founding {
         found
     }
 
-    /// Who is missing.
+    /// Names the missing nodes.
     fn absent_peers(&self, now: Mono) -> Option<FoundingObstacle> {
         let present = self.founding_nodes(now).len();
         let expect = self.me.expect;
@@ -509,7 +508,7 @@ impl Founding {
         )
     }
 
-    /// What was asked of others and refused.
+    /// The requests that peers have refused.
     pub(super) fn open_questions(&self) -> Vec<WaitingOn> {
         let mut open = Vec::new();
         if let Some(candidacy) = &self.candidacy {

@@ -1,4 +1,4 @@
-//! What only an operator may decide: to found alone, and to void a dead candidate's promise.
+//! The operator's decisions: to found alone, and to void a dead candidate's promise.
 
 use super::DataHeld;
 use super::machine::{Founding, FoundingStep};
@@ -18,7 +18,7 @@ pub enum OnlyMeRefused {
     /// This node belongs to a cluster.
     #[error("this node belongs to a cluster already; `pgaa-agent status` shows it")]
     Member,
-    /// Somebody answers.
+    /// A peer answers.
     #[error("{0} answers: form the cluster together with it, or stop its agent first")]
     Answers(String),
     /// A cluster was heard of.
@@ -45,12 +45,12 @@ pub enum OnlyMeRefused {
     Promised {
         /// To whom.
         candidate: NodeId,
-        /// Its name.
+        /// The node's name.
         name: String,
     },
 }
 
-/// What `bootstrap vote release` has voided.
+/// The promise or decree that `bootstrap vote release` has voided.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Released {
     /// A promise. This node takes part in the founding again.
@@ -69,9 +69,9 @@ pub enum ReleaseRefused {
         None => String::new(),
     })]
     NotHeld {
-        /// Who was named.
+        /// The node that the operator named.
         requested: NodeId,
-        /// Who holds the promise.
+        /// The holder of the promise.
         held: Option<NodeId>,
     },
     /// The candidate lives.
@@ -134,9 +134,9 @@ impl Founding {
         }
     }
 
-    /// Voids the promise held by `candidate`, a machine destroyed for ever, or its decree, as
-    /// long as nobody could be enrolled by it. On `Ok`, [`Founding::durable`] must be on disk, and
-    /// [`Founding::note_saved`] called, before the operator is told.
+    /// Voids the promise held by `candidate`, a machine destroyed for ever, or its decree, as long as nobody could be
+    /// enrolled by it. On `Ok`, [`Founding::durable`] must be on disk, and [`Founding::note_saved`] called, before the
+    /// command returns.
     pub fn release_promise(
         &mut self,
         now: Mono,

@@ -1,5 +1,4 @@
-//! What to ask whom, and when again: decided from what is known at each tick, so that a lost
-//! message is one that is sent once more.
+//! Schedules outgoing requests. Each tick derives them from the current state, so a lost message is sent again.
 
 use super::machine::{Founding, FoundingQuestion};
 use super::{Ballot, Request};
@@ -17,13 +16,13 @@ const HELLO_EVERY: Duration = Duration::from_millis(250);
 const EAGER_FOR: Duration = Duration::from_secs(60);
 /// and then this often.
 const HELLO_EVERY_LATER: Duration = Duration::from_secs(2);
-/// A member says hello to the seeds this often, for the machine there may have been made anew,
-/// with no other seed than itself: it would never find the cluster.
+/// A member says hello to the seeds this often, because the machine there may have been reinstalled, with no other seed
+/// than itself: it would never find the cluster.
 const MEMBER_HELLO_EVERY: Duration = Duration::from_secs(30);
 /// How soon a question that was refused is asked again.
 const REQUEST_RETRY: Duration = Duration::from_millis(250);
 
-/// What was last asked of a node, beside who it is.
+/// The last request to a node, other than a hello.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum PendingMessage {
     Promise(Ballot),
@@ -69,7 +68,7 @@ impl Founding {
         due.into_iter().map(call).collect()
     }
 
-    /// Asks for promises, releases them, tells the decree.
+    /// Requests promises, releases them, and announces the decree.
     pub(super) fn due_requests(&mut self, now: Mono) -> Vec<FoundingQuestion> {
         let mut requests = Vec::new();
         for (node, letter) in self.pending_messages(now) {

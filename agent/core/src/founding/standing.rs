@@ -1,4 +1,4 @@
-//! What a founding node tells of itself: where it stands, who is there, what it waits for.
+//! A founding node's report: its stage, its peers, and what it waits for.
 
 use super::DataHeld;
 use super::machine::Founding;
@@ -19,12 +19,12 @@ pub enum FoundingStage {
     Forming,
     /// Asking for promises.
     Candidate {
-        /// Who has promised, this node included.
+        /// The nodes that have promised, including this one.
         granted: BTreeSet<NodeId>,
     },
     /// Promised to a candidate.
     Promised {
-        /// Whom.
+        /// The candidate that holds the promise.
         to: NodeId,
     },
     /// This node has founded the cluster, and tells the others.
@@ -33,9 +33,9 @@ pub enum FoundingStage {
     Decreed(Decree),
     /// There is a cluster to be joined.
     ClusterFound {
-        /// Which.
+        /// The cluster's ID.
         cluster: ClusterId,
-        /// Its members that answer, those that can enrol first.
+        /// The members that answer, those that can enrol first.
         via: Vec<(NodeId, SocketAddr)>,
     },
     /// This node has joined a cluster, and only answers questions.
@@ -144,13 +144,12 @@ impl Founding {
             .collect()
     }
 
-    /// A founding member has been enrolled or forgotten: it need not be told the decree any more.
+    /// Notes that a founding member was enrolled or removed, and so no longer needs the decree.
     pub fn note_settled(&mut self, node: NodeId) {
         self.accepted.insert(node);
     }
 
-    /// What is waited for, most important first; empty once this node is decreed and nothing is
-    /// wrong.
+    /// The awaited conditions, most important first; empty once this node is decreed and nothing is wrong.
     #[must_use]
     pub fn waiting_on(&self, now: Mono) -> Vec<WaitingOn> {
         let obstacles = match self.cluster() {

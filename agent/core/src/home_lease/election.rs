@@ -131,7 +131,7 @@ impl Answers {
         applied.is_some_and(|applied| first_lacking_author(node, applied, needed).is_none())
     }
 
-    /// Those that could be the home, the best first.
+    /// The nodes that could be the home, the best first.
     pub(super) fn candidates(&self) -> Vec<NodeId> {
         let can = |voter: &NodeId| {
             self.of

@@ -7,7 +7,8 @@ use super::voter::vote_of;
 use crate::ids::{Lsn, NodeId};
 use serde::{Deserialize, Serialize};
 
-/// What the next home must have of this one, whether or not a voter has it. The greatest one counts.
+/// The position in this home's WAL that the next home must have, whether or not a voter has it. The greatest one
+/// counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Floor {
     /// The term in which it was set.

@@ -1,4 +1,4 @@
-//! What the protocol needs of its node, and what nodes say to each other.
+//! The protocol's interface to its node, and its messages.
 
 use super::{Floor, LeasePace, Vote, Voter};
 use crate::ids::{Lsn, NodeId};
@@ -30,7 +30,7 @@ pub struct ServerLease {
     pub has_majority: bool,
 }
 
-/// What the home's server answers to a renewal.
+/// The home server's answer to a renewal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Renewal {
     /// The phase of the voter's term there.
@@ -74,7 +74,7 @@ pub struct HomeResponse {
     pub granted: bool,
     /// The term of its vote.
     pub term: u64,
-    /// Its server is the home in that term, or about to be.
+    /// The server is the home in that term, or about to be.
     pub is_home: bool,
     /// It could be the home.
     pub able: bool,
@@ -82,7 +82,7 @@ pub struct HomeResponse {
     pub positions: Option<Positions>,
     /// See [`HomeLeaseHost::spooled`]. After a fence `positions` include these, because an older candidate reads only those.
     pub spooled: Positions,
-    /// Its clock.
+    /// The server's clock.
     pub clock: Wall,
     /// The values of its sequences, as its server writes them; only after a fence.
     pub sequences: String,
@@ -102,7 +102,7 @@ impl HomeResponse {
     }
 }
 
-/// What comes of a request.
+/// The outcome of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reply {
     /// The member answered.
@@ -138,14 +138,14 @@ pub enum Obstacle {
     Alone(NodeId),
     /// A node lacks changes that another member has.
     Behind {
-        /// Who lacks them.
+        /// The node that lacks the commits.
         node: NodeId,
-        /// Who wrote them.
+        /// The author of the commits.
         author: NodeId,
     },
 }
 
-/// What this node knows of the lease, for people and load balancers.
+/// This node's view of the lease, for `status` and load balancers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct HomeLeaseView {
     /// The node that takes writes now.

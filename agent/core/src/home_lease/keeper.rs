@@ -14,7 +14,7 @@ const UNABLE_MAX: Duration = Duration::from_secs(5);
 /// How long the home waits for commits that had passed its check when it closed the term.
 const COMMIT_MAX: Duration = Duration::from_secs(1);
 
-/// What the keeper remembers between two turns.
+/// The keeper's state between two steps.
 #[derive(Default)]
 struct KeeperState {
     /// Since when this node could have stood for election.

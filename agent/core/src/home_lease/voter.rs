@@ -7,7 +7,7 @@ use crate::time::Mono;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// Whom a member backs. Stored.
+/// The node that a member votes for. Stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Vote {
     /// Only rises.
@@ -32,7 +32,7 @@ pub struct Voter {
     is_own_closed: bool,
     /// The lease that its home has closed for this node.
     pub(super) summons: Option<Vote>,
-    /// Whom the operator wants to be the next home.
+    /// The operator's choice of the next home.
     pub(super) successor: Option<NodeId>,
 }
 
@@ -59,7 +59,7 @@ impl Voter {
         }
     }
 
-    /// What is stored.
+    /// The stored vote.
     #[must_use]
     pub fn vote(&self) -> Vote {
         self.vote

@@ -1,4 +1,4 @@
-//! What the join needs of the world, and what it says to members.
+//! The join's interface to its node, and its requests to members.
 
 use super::JoinFailure;
 use super::preflight::{JoinProblem, ServerFacts};
@@ -15,11 +15,11 @@ use std::time::Duration;
 /// Another member of the mesh, as the join sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OtherMember {
-    /// Who.
+    /// The node's ID.
     pub node: NodeId,
     /// The epoch of its database.
     pub epoch: DataEpoch,
-    /// Its name, for people.
+    /// The member's name, for messages.
     pub name: String,
     /// Where its PostgreSQL listens.
     pub postgres: SocketAddr,
@@ -38,13 +38,13 @@ impl OtherMember {
     }
 }
 
-/// What is to become of a lease.
+/// The operation on the lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LeaseKind {
     /// Give it to the joiner.
     Acquire,
-    /// Give it to a member that is to be synchronised anew: its slots are a member's, and are kept
-    /// whatever becomes of the lease, until it has them dropped itself.
+    /// Acquire it for a member that resynchronises. That member's slots outlast the lease, until it has them dropped
+    /// itself.
     AcquireForResync,
     /// Let it last longer.
     Renew,
@@ -55,11 +55,11 @@ pub enum LeaseKind {
 /// A joiner's question for a member's lease.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JoinLeaseRequest {
-    /// Who joins.
+    /// The joining node.
     pub joiner: NodeId,
     /// The fencing epoch it acts under; 0 when it asks for one.
     pub epoch: u64,
-    /// What for.
+    /// The operation on the lease.
     pub kind: LeaseKind,
     /// For how long.
     pub ttl: Duration,
@@ -72,7 +72,7 @@ pub enum LeaseVerdict {
     Granted,
     /// It is not.
     Denied {
-        /// Who has it, if somebody has.
+        /// The current holder, if any.
         holder: Option<NodeId>,
         /// Why not, for people.
         reason: String,
@@ -93,18 +93,18 @@ pub struct LeaseAnswer {
 /// One step of a join on a member, in the name of a joiner that holds its lease.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StepRequest {
-    /// Who joins.
+    /// The joining node.
     pub joiner: NodeId,
     /// The fencing epoch it acts under.
     pub epoch: u64,
     /// Grows with every step under that epoch: one that arrives late, after a newer one, is
     /// refused. A late [`MemberStep::CreateSlot`] would throw away what the slot holds.
     pub sequence: u64,
-    /// What to do.
+    /// The step to perform.
     pub step: MemberStep,
 }
 
-/// What a member does for a joiner.
+/// A step that a member performs for a joiner.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MemberStep {
     /// Tell what the server is like, and what would be in the way of a join.
@@ -158,7 +158,7 @@ pub enum MemberStep {
     SuspendAbsent,
 }
 
-/// What came of it.
+/// The result of a step.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StepAnswer {
     /// It is done.
@@ -171,7 +171,7 @@ pub enum StepAnswer {
     Heartbeat(u64),
     /// Positions by origin, each in the WAL of that origin's node.
     Origins(BTreeMap<String, Lsn>),
-    /// What the server is like.
+    /// The facts of the member's server.
     Facts(Box<ServerFacts>),
     /// An archive of `pg_dump`.
     Dump(Vec<u8>),
@@ -196,7 +196,7 @@ impl CallError {
     }
 }
 
-/// Which origins a provider forwards to a subscriber.
+/// The origins that a provider forwards to a subscriber.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Forward {
     /// Only what was written on the provider itself: between ready nodes, always.
@@ -225,7 +225,7 @@ pub const POINTS: [&str; 12] = [
     "committed",
 ];
 
-/// The points at which tests interrupt a member that is synchronised anew, before it is a joiner.
+/// The points at which tests interrupt a resynchronising member, before it is a joiner.
 pub const POINTS_OF_RESYNC: [&str; 3] = ["resyncing", "drained", "exported"];
 
 /// The world of one joiner: its own server, the clock, and the other members' agents.
@@ -234,11 +234,11 @@ pub trait JoinHost: Sync {
     fn me(&self) -> NodeId;
     /// The epoch of its database.
     fn epoch(&self) -> JoinResult<DataEpoch>;
-    /// The durable stage of its life.
+    /// The node's stored stage.
     fn stage(&self) -> Stage;
     /// Goes on to a phase, durably, before it returns.
     fn enter(&self, phase: JoinPhase) -> JoinResult<()>;
-    /// What this node knows of the cluster.
+    /// This node's roster.
     fn roster(&self) -> JoinResult<Roster>;
     /// Learns from another's roster.
     fn merge(&self, theirs: &Roster) -> JoinResult<()>;
@@ -246,7 +246,7 @@ pub trait JoinHost: Sync {
     fn take_ordinal(&self, free: Ordinal) -> JoinResult<()>;
     /// The ordinal that this node has, if it has one.
     fn ordinal(&self) -> Option<Ordinal>;
-    /// Who answers.
+    /// The reachability of the members.
     fn reach(&self) -> BTreeMap<NodeId, Reach>;
     /// The last round trip to a member that was measured.
     fn round_trip(&self, _member: NodeId) -> Option<Duration> {
@@ -274,9 +274,9 @@ pub trait JoinHost: Sync {
     fn is_abandoned(&self, _member: NodeId) -> impl Future<Output = bool> + Send {
         async { false }
     }
-    /// What is in the way of the join, all of it, for `status`; empty when nothing is.
+    /// Publishes all problems that block the join, for `status`.
     fn show(&self, problems: Vec<JoinProblem>);
-    /// Something to be known that is in nobody's way.
+    /// Reports a remark that doesn't block the join.
     fn remark(&self, remark: JoinProblem);
 
     /// The time.
@@ -300,14 +300,14 @@ pub trait JoinHost: Sync {
     /// Buries a dead member whose place this node takes.
     fn forget(&self, member: NodeId) -> impl Future<Output = JoinResult<()>> + Send;
 
-    /// What the local server is like.
+    /// Reads the facts of the local server.
     fn facts(&self) -> impl Future<Output = JoinResult<ServerFacts>> + Send;
     /// Drops every edge of this node: what an earlier attempt has left.
     fn clear(&self) -> impl Future<Output = JoinResult<()>> + Send;
-    /// Was this node set apart, and has its operator given up what it holds?
+    /// Is this node quarantined, and has the operator agreed to discard its data?
     fn given_up(&self) -> bool;
-    /// Gives the database, of which nothing is left on members, a new epoch, durably: what it held is
-    /// not given up any more, but gone. Returns when everything here speaks of that epoch.
+    /// Gives the database a new epoch, durably. Members must have nothing left of the old one. Returns when everything
+    /// here speaks of that epoch.
     fn renew(&self) -> impl Future<Output = JoinResult<()>> + Send;
     /// Makes the slot for this node on the source, and returns the name of the snapshot at its position.
     fn export_snapshot(
@@ -337,7 +337,7 @@ pub trait JoinHost: Sync {
     fn copy_positions(&self, _source: &OtherMember) -> impl Future<Output = JoinResult<()>> + Send {
         async { Ok(()) }
     }
-    /// Which of these extensions can't be created here, each with the reason.
+    /// Returns the extensions that can't be created here, each with the reason.
     fn try_extensions(
         &self,
         _names: &BTreeSet<String>,
@@ -391,11 +391,11 @@ pub trait JoinHost: Sync {
 
     /// Has this node found a gap in a stream, or that its schema has diverged from that of a member?
     fn has_diverged(&self) -> bool;
-    /// Becomes, durably, a member that is synchronised anew: its gate stays shut.
+    /// Enters the resynchronising stage, durably. Client connections stay blocked.
     fn resync(&self) -> JoinResult<()>;
     /// Becomes a ready member again, durably.
     fn reopen(&self) -> JoinResult<()>;
-    /// Shuts the gate, and returns when nobody who came through it is in any more.
+    /// Blocks client connections, and returns when all their sessions have ended.
     fn block_applications(&self) -> impl Future<Output = JoinResult<()>> + Send;
     /// Writes a heartbeat; returns its number, and a position in the own WAL behind it.
     fn fence(&self) -> impl Future<Output = JoinResult<(u64, Lsn)>> + Send;

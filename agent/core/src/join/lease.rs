@@ -1,5 +1,4 @@
-//! A joiner's lease on a member: one joiner at a time, with a fencing epoch, so that joins are
-//! serialised and a joiner that was given up can't act any more.
+//! A joiner's lease on a member. It serialises joins, and its fencing epoch stops a joiner whose lease has expired.
 //!
 //! Pure: the member stores what [`Lease::after_grant`] returns before it answers.
 
@@ -24,7 +23,7 @@ const GRACE: Duration = Duration::from_secs(300);
 pub struct Lease {
     /// Grows with every joiner.
     pub epoch: u64,
-    /// Who has it, or had it when it ran out.
+    /// The holder, also after the lease has expired.
     pub holder: Option<NodeId>,
     /// Until when, by this node's clock.
     pub expires: Wall,
@@ -48,7 +47,7 @@ pub enum StepRefusal {
     Late,
 }
 
-/// What the record of the node that asks says, if it has arrived.
+/// The requester's state by its record, if that has arrived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RequesterState {
     /// It has not.
@@ -60,7 +59,7 @@ pub enum RequesterState {
 }
 
 impl RequesterState {
-    /// What a roster has of a node.
+    /// Reads a node's state from the roster.
     #[must_use]
     pub fn of(node: NodeId, roster: &Roster) -> RequesterState {
         if super::refused_member(roster, &[]).is_some_and(|it| it.node == node) {
@@ -74,7 +73,7 @@ impl RequesterState {
 }
 
 impl Lease {
-    /// Who holds it now.
+    /// The current holder.
     #[must_use]
     pub fn in_force(&self, now: Wall) -> Option<NodeId> {
         self.holder.filter(|_| self.expires > now)
@@ -170,7 +169,7 @@ impl Lease {
         let expires = Wall(now.0.saturating_add(ttl_ms));
         let mut committed = self.committed.clone();
         if request.kind == LeaseKind::AcquireForResync {
-            // Its record may say that it is booting when the lease runs out.
+            // The joiner's record may say that it is booting when the lease runs out.
             committed.insert(from);
         }
         match request.kind {

@@ -35,7 +35,7 @@ const STEP_TRIES: u32 = 12;
 /// Between two such tries.
 const STEP_PAUSE: Duration = Duration::from_millis(700);
 
-/// What a joiner holds: the fencing epoch on each member.
+/// A joiner's leases: the fencing epoch on each member.
 #[derive(Debug, Default)]
 pub(super) struct HeldLeases {
     epochs: BTreeMap<NodeId, (SocketAddr, u64)>,

@@ -34,7 +34,7 @@ use std::fmt;
 use std::pin::pin;
 use std::time::Duration;
 
-/// Between two looks at who takes part, while the edges are made.
+/// The interval between two checks of the membership, while the edges are created.
 const POLL_PERIOD: Duration = Duration::from_secs(1);
 
 /// Round trips that differ by less are noise.
@@ -58,9 +58,9 @@ impl fmt::Display for JoinFailure {
     }
 }
 
-/// One attempt, from wherever the last one ended. Returns when this node may declare itself
-/// ready: every edge is alive both ways, and every member has promised to keep its slot. A node whose
-/// contents were given up only becomes another database by it, and the next attempt joins that.
+/// One attempt, from wherever the last one ended. Returns when this node may declare itself ready: every edge is alive
+/// both ways, and every member has promised to keep its slot. If the node's data is to be discarded, the attempt only
+/// begins a new epoch, and the next one joins.
 pub async fn attempt_join<H: JoinHost>(host: &H) -> Result<(), JoinFailure> {
     let way = JoinPreparation::of(host.stage());
     if way == JoinPreparation::Fill {
@@ -80,12 +80,12 @@ pub async fn attempt_join<H: JoinHost>(host: &H) -> Result<(), JoinFailure> {
             futures_util::future::Either::Right((lost, _)) => Err(lost),
         }
     };
-    // What failed for a reason that lasts must not keep others from joining meanwhile.
+    // A permanent failure must not keep others from joining meanwhile.
     finish_attempt(host, held).await;
     ended
 }
 
-/// What has to be done before the edges are made.
+/// The preparation that precedes the edges.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum JoinPreparation {
     /// Everything: nothing here is anybody's.
@@ -120,7 +120,7 @@ async fn finish_attempt<H: JoinHost>(host: &H, held: HeldLeases) {
         JoinPreparation::Confirm if host.stage() == Stage::Joining(JoinPhase::Linking) => {
             held.withdraw(host).await;
         }
-        // What this node has on members is a member's, or counts when the join goes on.
+        // This node's slots on members belong to a member, or are needed when the join resumes.
         JoinPreparation::Confirm | JoinPreparation::Resync => held.release(host).await,
     }
 }
@@ -482,7 +482,7 @@ fn choose_source<H: JoinHost>(
 ) -> Result<OtherMember, JoinFailure> {
     let (reach, roster) = (host.reach(), host.roster()?);
     yield_to_refused(host, &roster)?;
-    // What it still gets of a removed node after the hand-over would never reach this one.
+    // Changes of a removed node that arrive there after the hand-over would never reach this node.
     if let Some((member, gone)) = crate::plan::follower_of_removed(&roster) {
         let (member, gone) = (roster.name_of(member), roster.name_of(gone));
         return Err(JoinFailure(format!(

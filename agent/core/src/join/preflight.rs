@@ -1,4 +1,4 @@
-//! What must be right before rows are copied: everything that is wrong is told at once.
+//! Checks the preconditions of a copy, and reports all problems at once.
 
 use super::JoinFailure;
 use super::host::{JoinHost, MemberStep, OtherMember, StepAnswer};
@@ -7,7 +7,7 @@ use crate::untrusted;
 use futures_util::future::{try_join, try_join_all};
 use std::collections::BTreeSet;
 
-/// What one server is like, as far as a join asks.
+/// The facts of a server that matter to a join.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ServerFacts {
     /// `server_version_num`.
@@ -40,22 +40,20 @@ pub struct ServerFacts {
     pub prepared: Vec<String>,
     /// Extensions that the database uses (on a member), or that can be created (on a joiner).
     pub extensions: BTreeSet<String>,
-    /// What a node that copies this database would run as superuser although ordinary roles have
-    /// defined it; empty where its agent trusts them.
+    /// Code of ordinary roles that a copy of this database would run as superuser; empty where its agent trusts them.
     pub untrusted_code: Vec<String>,
 }
 
 /// One thing in the way of a join.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JoinProblem {
-    /// What.
+    /// The problem's description.
     pub text: String,
-    /// What helps.
+    /// The remedy.
     pub command: String,
 }
 
-/// Copied rows need this much of their size on the source: indexes are built anew, and WAL is
-/// written meanwhile.
+/// Copied rows need this much of their size on the source: indexes are rebuilt, and WAL is written meanwhile.
 const ROOM_PERCENT: u64 = 120;
 
 /// Asks every member, and goes on only when nothing is in the way.
@@ -76,8 +74,7 @@ pub(super) async fn run_preflight<H: JoinHost>(
     Ok(())
 }
 
-/// The same for a member that is synchronised anew: its edges, which are still there, go before
-/// their successors come.
+/// The preflight of a resynchronising member, whose old edges are dropped before the new ones are created.
 pub(super) async fn run_resync_preflight<H: JoinHost>(
     host: &H,
     held: &HeldLeases,
@@ -215,7 +212,7 @@ pub fn find_problems(
     problems
 }
 
-/// What is in nobody's way, and should be known.
+/// Finds the remarks that don't block the join.
 #[must_use]
 pub fn find_remarks(
     own: &ServerFacts,
@@ -272,7 +269,7 @@ fn check_headroom(name: &str, facts: &ServerFacts, problems: &mut Vec<JoinProble
     }
 }
 
-/// What the source and the copy must have in common.
+/// Checks what the source and the copy must have in common.
 fn copied_from(
     own: &ServerFacts,
     name: &str,

@@ -1,7 +1,6 @@
-//! A member that has lost what it needs next becomes a joiner again: under the leases, with its
-//! gate shut, and only after it is proven that every row of its own has arrived, for good, on every
-//! other member. What it held is exported before. Until [`prepare_resync`] ends nothing is given up, and
-//! whatever fails puts the node back as it was.
+//! Turns a member with a gap into a joiner. It takes the leases, blocks client connections, and first proves that all
+//! other members have its rows on disk. What it held is exported before. Until [`prepare_resync`] ends nothing is
+//! discarded, and a failure restores the node's previous state.
 //!
 //! A member whose schema has diverged goes the same way. What the others refuse of it is exported instead.
 
@@ -19,7 +18,7 @@ const DRAIN_MAX: Duration = Duration::from_secs(120);
 /// How the names of files end that hold changes which other members have refused.
 pub const UNSENT: &str = ".unsent";
 
-/// Between two looks while waiting.
+/// The polling interval.
 const POLL_PERIOD: Duration = Duration::from_millis(100);
 
 /// From a ready node to one that has nothing to lose. Returns when it is a joiner.
@@ -37,7 +36,7 @@ pub(super) async fn prepare_resync<H: JoinHost>(
     }
     let source = choose_source(host, &members)?;
     preflight::run_resync_preflight(host, held, &source, &members).await?;
-    // Applications still write: members that can't follow them show before the gate is shut for it.
+    // Applications still write, so a member that can't keep up is noticed before they are blocked.
     drain_own_changes(host, held, &following).await?;
     host.resync()?;
     host.reached("resyncing").await;

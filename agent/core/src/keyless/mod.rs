@@ -64,7 +64,7 @@ impl Bucket {
 pub struct CountRepair {
     /// The row's hash.
     pub hash: u64,
-    /// Its values.
+    /// The row's values.
     pub values: RowValues,
     /// The copies that the node had.
     pub seen: u64,

@@ -24,7 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub struct MemberChange {
     /// The link that it adds to the lineage.
     pub link: LineageId,
-    /// Who is removed, if anybody is, and what stays of it.
+    /// The removed node, if any, and its tombstone.
     pub removed: Option<(NodeId, Tombstone)>,
     /// The new keys, where the old ones end with it.
     #[serde(default)]
@@ -61,9 +61,9 @@ impl MemberChange {
 /// The cluster gets a new CA: whoever proves itself by the old one is a stranger.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyChange {
-    /// What the new CA's key is known by.
+    /// The fingerprint of the new CA's key.
     pub ca: KeyPrint,
-    /// Who keeps its place, and by which key it is known.
+    /// The remaining members, with their keys' fingerprints.
     pub members: BTreeMap<NodeId, KeyPrint>,
     /// The CA before it, if nobody else can know the old keys: then sessions and join tokens stay.
     #[serde(default)]
@@ -75,16 +75,16 @@ pub struct KeyChange {
 pub struct MemberBallot {
     /// Higher than every one that the proposer has heard of.
     pub round: u64,
-    /// Who proposes.
+    /// The proposer.
     pub by: NodeId,
 }
 
-/// What a proposer asks every member that has joined.
+/// A proposer's request to every member that has joined.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VoteRequest {
     /// The last link that the proposer knows; the change follows it.
     pub after: Option<LineageId>,
-    /// Its attempt.
+    /// The proposer's ballot.
     pub ballot: MemberBallot,
     /// All that it counts.
     pub members: BTreeSet<NodeId>,
@@ -92,13 +92,13 @@ pub struct VoteRequest {
     pub change: Option<MemberChange>,
 }
 
-/// What a member answers.
+/// A member's answer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[expect(clippy::large_enum_variant, reason = "one exists for each vote")]
 pub enum MemberVerdict {
     /// It does what it was asked. Says what it had accepted before.
     Yes(Option<(MemberBallot, MemberChange)>),
-    /// Its last link is another one: both have to compare their rosters first.
+    /// The voter's last link differs: both have to compare their rosters first.
     OtherLink,
     /// It knows a member that the proposer doesn't count.
     Uncounted(NodeId),

@@ -1,5 +1,4 @@
-//! How a change of the membership is brought to a decision, by an operator's wish or to finish what
-//! another node began.
+//! Proposes a change of the membership, for an operator or to finish another node's proposal.
 //!
 //! The shell asks the members, waits for their answers or a time-out, and does what [`ProposerStep`] says.
 
@@ -9,7 +8,7 @@ use crate::quorum::is_majority;
 use crate::roster::Roster;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What comes next.
+/// The proposer's next step.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ProposerStep {
     /// Ask all [`VoteRequest::members`] that may answer, this node among them.
@@ -31,7 +30,7 @@ pub enum ProposerStep {
 pub struct TooFew {
     /// How many did.
     pub agreed: usize,
-    /// Of how many.
+    /// The number of voters.
     pub of: usize,
     /// Has any of them accepted the change? Then the members go on with it when they can.
     pub open: bool,
@@ -52,7 +51,7 @@ pub struct Proposer {
 }
 
 impl Proposer {
-    /// A proposer with a wish, or one that finishes what others began.
+    /// A proposer of a change, or one that finishes what others began.
     #[must_use]
     pub fn new(me: NodeId, proposal: Option<MemberChange>, force: bool) -> Proposer {
         Proposer {
@@ -65,7 +64,7 @@ impl Proposer {
         }
     }
 
-    /// Has the wish come true, as far as the roster shows?
+    /// Does the roster show the requested change?
     #[must_use]
     pub fn is_fulfilled(&self, roster: &Roster) -> bool {
         self.proposal.as_ref().is_some_and(|proposal| {
@@ -75,7 +74,7 @@ impl Proposer {
         })
     }
 
-    /// Have other settings been decided since the wish was derived? It would undo them.
+    /// Have other settings been decided since the requested change was derived? It would undo them.
     fn is_outdated(&self, roster: &Roster) -> bool {
         let requested = self
             .proposal
@@ -164,7 +163,7 @@ impl Proposer {
         ProposerStep::Request(question)
     }
 
-    /// What keeps a majority from agreeing and can be overcome.
+    /// Returns a step that removes an obstacle to a majority, if there is one.
     fn overcome_obstacle(
         &mut self,
         answers: &BTreeMap<NodeId, MemberVerdict>,

@@ -1,4 +1,4 @@
-//! What a member answers a proposer, and what it must not forget.
+//! A voter's answers and its persistent state.
 //!
 //! The shell stores the new [`Vote`] before the answer leaves.
 
@@ -11,17 +11,17 @@ use std::collections::BTreeSet;
 /// A member's vote on what follows one link of the lineage.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Vote {
-    /// Of which cluster: a mesh that was restored begins anew.
+    /// The vote's cluster: a restored mesh starts without votes.
     pub cluster: Option<ClusterId>,
     /// The link.
     pub after: Option<LineageId>,
     /// The latest ballot that it supports.
     pub supported: Option<MemberBallot>,
-    /// What it accepted last, and in which ballot.
+    /// The last accepted change, and its ballot.
     pub accepted: Option<(MemberBallot, MemberChange)>,
 }
 
-/// What else counts for an answer.
+/// The other inputs of an answer.
 #[derive(Debug, Clone, Copy)]
 pub struct MemberVoterContext<'a> {
     /// This node.

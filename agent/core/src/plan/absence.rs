@@ -1,4 +1,4 @@
-//! What `status` says will happen to a member that doesn't answer.
+//! Explains in `status` what will happen to an unreachable member.
 
 use super::{View, reach_of, slots};
 use crate::ids::NodeId;

@@ -1,5 +1,5 @@
-//! What the clocks mean for the mesh: who is the odd one out, whether this node may take part
-//! yet, and whether load balancers should avoid it. A running node is only warned about.
+//! Evaluates the clocks: which is an outlier, whether this node may take part yet, and whether load balancers should
+//! avoid it. A running node is only warned about.
 
 use super::Inputs;
 use crate::clock::consensus::{Consensus, MeasuredClock, excessive_skew_us, find_consensus};
@@ -27,7 +27,7 @@ const SOURCES_SLACK_US: u64 = 5_000;
 /// At most so many pairs are named when there is no majority.
 const APART_NAMED_MAX: usize = 3;
 
-/// What keeps a node from taking part.
+/// The clock problem that keeps a node from taking part.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ClockBlock {
     /// These clocks have not been compared yet.
@@ -120,8 +120,8 @@ pub fn odd_clocks(inputs: &Inputs<'_>) -> BTreeSet<NodeId> {
     find_consensus(&clocks).outliers(&clocks)
 }
 
-/// Those with whose clocks this node's has to agree before it takes part; `None` when it takes
-/// part already, or needn't ask.
+/// The nodes whose clocks must agree with this one's before it takes part; `None` when it takes part already, or
+/// needn't ask.
 fn reference_nodes(inputs: &Inputs<'_>, roster: &Roster) -> Option<BTreeSet<NodeId>> {
     let counts: &dyn Fn(&NodeRecord) -> bool = match inputs.lifecycle.stage {
         Stage::Founding => &|record| roster.decree.member(record.node).is_some(),
@@ -140,7 +140,7 @@ fn reference_nodes(inputs: &Inputs<'_>, roster: &Roster) -> Option<BTreeSet<Node
     Some(judges.map(|record| record.node).collect())
 }
 
-/// What the clocks have against this node's taking part.
+/// The clock problem that keeps a node from taking part.
 #[must_use]
 pub fn clock_block(inputs: &Inputs<'_>) -> Option<ClockBlock> {
     let roster = inputs.roster?;
@@ -244,8 +244,8 @@ fn one_machine(roster: &Roster) -> bool {
     !roster.records.is_empty() && records.all(|r| r.endpoints.grpc.ip().is_loopback())
 }
 
-/// What the node's own source says. Last-update-wins needs clocks that agree with one another, not with
-/// true time: where there is one clock, a missing source is no problem.
+/// The finding about the local time source. Last-update-wins needs clocks that agree with one another, not with true
+/// time: where there is one clock, a missing source is no problem.
 fn local_source_finding(inputs: &Inputs<'_>) -> Option<Finding> {
     if inputs.roster.is_some_and(one_machine) {
         return None;
@@ -381,7 +381,7 @@ impl ComparedClocks<'_> {
         findings
     }
 
-    /// Of two, the one whose own source doesn't vouch for it; else this node's.
+    /// The remedy for whichever of two clocks is unsynchronised, or else for this node's.
     fn suspect_command(&self, one: NodeId, other: NodeId) -> String {
         let vouched = |node| {
             self.reading(node)

@@ -280,8 +280,7 @@ pub fn awaits_joiner(inputs: &Inputs<'_>) -> bool {
     })
 }
 
-/// What this node's record says of its inbound edges: also of those from nodes that are gone, until
-/// they are dropped.
+/// The inbound edges for this node's record, including those from removed nodes until they are dropped.
 #[must_use]
 pub fn recorded_edges(inputs: &Inputs<'_>) -> BTreeMap<NodeId, EdgeReport> {
     let mut edges = edge_reports(inputs);
@@ -403,11 +402,11 @@ fn edge_report(inputs: &Inputs<'_>, record: &NodeRecord) -> EdgeReport {
     }
 }
 
-/// What is known of the heartbeats of a provider.
+/// The state of a provider's heartbeats.
 struct HeartbeatEvidence {
     /// One has just arrived.
     fresh: bool,
-    /// The record that is known tells of the series of the newest.
+    /// The provider's known record names the series of the newest heartbeat.
     vouched: bool,
 }
 
@@ -504,7 +503,7 @@ fn rollback_finding(name: &str, reason: &str) -> Finding {
     }
 }
 
-/// What was lost, what this node does about it, and what it waits for.
+/// Reports a gap, this node's reaction, and what it waits for.
 fn needs_resync(name: &str, diverged: bool, loss: &Loss) -> Finding {
     let (what, command) = match loss {
         Loss::Nothing | Loss::Resyncable => (

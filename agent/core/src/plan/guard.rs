@@ -1,5 +1,5 @@
-//! The slots on this node against the disk: who holds back how much, what status says of it, and
-//! which slot is given up when the disk is about to fill. The arithmetic is in [`crate::guard`].
+//! Guards the disk against slots: reports their retained WAL, and drops one when the disk is about to fill. The
+//! arithmetic is in [`crate::guard`].
 
 use super::slots::slot_of;
 use super::{Inputs, Plan, View};
@@ -11,18 +11,18 @@ use crate::roster::Roster;
 use crate::status::{Finding, FindingCode, Health};
 use std::time::Duration;
 
-/// After a slot was given up the next one waits this long: the disk shows late what is free.
+/// The pause after a slot is dropped, because the freed space shows late.
 const GIVE_UP_PAUSE: Duration = Duration::from_secs(5);
 
 /// Settings that are not in force although they were written are not written again and again.
 const WRITE_PAUSE: Duration = Duration::from_secs(600);
 
-/// What the slot of one member holds back.
+/// The WAL that one member's slot retains.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RetainedWal {
     /// The slot.
     pub slot: String,
-    /// Whose it is.
+    /// The slot's subscriber.
     pub subscriber: NodeId,
     /// How much, and how serious it is.
     pub judged: SlotEvaluation,
@@ -30,7 +30,7 @@ pub struct RetainedWal {
     pub confirmed: Lsn,
 }
 
-/// What the slots of all members hold back, the most first. Nothing while anything is unknown.
+/// The retained WAL of all members' slots, the largest first. Nothing while anything is unknown.
 #[must_use]
 pub fn retained_wal(inputs: &Inputs<'_>) -> Vec<RetainedWal> {
     let (Some(view), Fact::Known(disk)) = (View::of(inputs), &inputs.observed.wal_disk) else {

@@ -10,8 +10,8 @@ use crate::record::{EdgeState, NodeRecord};
 use crate::state::NodeState;
 use crate::status::WaitingOn;
 
-/// Why this node must be set apart, if it must: its own earlier record, or others, have seen more
-/// of its database than it shows.
+/// The reason to quarantine this node, if any: its own earlier record, or others, have seen more of its database than
+/// it shows.
 #[must_use]
 pub fn rolled_back(inputs: &Inputs<'_>) -> Option<String> {
     let Some(view) = View::of(inputs) else {
@@ -100,7 +100,7 @@ pub(super) fn quarantine_if_rolled_back(view: &View<'_>, plan: &mut Plan) -> boo
             });
         }
     }
-    // Its slots hold back WAL as ever.
+    // The node's slots still retain WAL.
     guard::plan_wal_guard(view, plan);
     plan.waiting
         .push(WaitingOn::new("operator", reason.clone()));

@@ -10,7 +10,7 @@ use crate::record::{EdgeState, JoinPhase, LateEdges, NodeRecord};
 use crate::roster::Roster;
 use std::collections::BTreeSet;
 
-/// What this node's record says of them.
+/// The late edges for this node's record.
 #[must_use]
 pub fn late_edges(inputs: &Inputs<'_>) -> LateEdges {
     let awaits = |joiner: &NodeId| {

@@ -56,15 +56,15 @@ pub struct Inputs<'a> {
     pub now: Mono,
     /// This node.
     pub me: NodeId,
-    /// The operator's wishes.
+    /// The operator's settings.
     pub policy: &'a Policy,
-    /// This node's life so far.
+    /// This node's persistent state.
     pub lifecycle: &'a Lifecycle,
     /// The cluster, once this node is in one.
     pub roster: Option<&'a Roster>,
-    /// What was just seen.
+    /// The latest observation.
     pub observed: &'a Observed,
-    /// What earlier looks have noticed.
+    /// The memory of earlier observations.
     pub memory: &'a Memory,
     /// The tables of the other ready members.
     pub catalogs: &'a BTreeMap<NodeId, Fact<Catalog>>,
@@ -72,20 +72,20 @@ pub struct Inputs<'a> {
     pub dsns: &'a BTreeMap<NodeId, String>,
 }
 
-/// What is done next, and what is waited for.
+/// The next actions, and the awaited conditions.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Plan {
     /// In this order; removals first.
     pub actions: Vec<Action>,
     /// Most important first.
     pub waiting: Vec<WaitingOn>,
-    /// What somebody should know.
+    /// The findings for `status`.
     pub findings: Vec<Finding>,
     /// The tables, for the report.
     pub tables: TablesReport,
 }
 
-/// What every part of the plan for a member looks at.
+/// The inputs that all parts of a member's plan share.
 #[derive(Clone, Copy)]
 struct View<'a> {
     inputs: &'a Inputs<'a>,
@@ -177,8 +177,8 @@ fn no_answer(why: &str) -> String {
     }
 }
 
-/// Until this node is ready its gate is shut; but never on a server that holds rows of its own,
-/// which may become the founder and keeps serving.
+/// Blocks client connections until this node is ready; but never on a server that holds rows of its own, which may
+/// become the founder and keeps serving.
 fn plan_closed_gate(inputs: &Inputs<'_>, postgres: &PostgresFacts, plan: &mut Plan) {
     let serves = match inputs.lifecycle.stage {
         Stage::Single => postgres.has_rows,

@@ -151,10 +151,10 @@ fn plan_ordinal(view: &View<'_>, plan: &mut Plan) {
     }
 }
 
-/// A founding member becomes ready when every edge is seen alive both ways. Members that never
-/// showed up are left behind after a bounded wait, by a majority of the decreed only, so that no
-/// two groups can leave one another behind; they then join in the ordinary way. One whose clock
-/// differs makes its edges like all others, and keeps its gate shut.
+/// A founding member becomes ready when every edge is seen alive both ways. Members that never showed up are left
+/// behind after a bounded wait, by a majority of the decreed only, so that no two groups can leave one another behind;
+/// they then join in the ordinary way. One whose clock differs creates its edges like all others, but keeps client
+/// connections blocked.
 fn advance_founder(view: &View<'_>, plan: &mut Plan, clocks_agree: bool) {
     let me = view.inputs.me;
     if left_behind(view) {
@@ -238,7 +238,7 @@ fn drop_slots_of(view: &View<'_>, silent: &BTreeSet<NodeId>) -> Vec<Action> {
     drops
 }
 
-/// Of `nodes`, those with which the edges aren't alive both ways yet.
+/// The nodes whose edges aren't alive in both directions yet.
 fn unlinked_nodes(view: &View<'_>, nodes: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
     let me = view.inputs.me;
     let inbound = edge_reports(view.inputs);
@@ -354,7 +354,7 @@ fn advance_leaving(view: &View<'_>, plan: &mut Plan) {
         plan.waiting.push(WaitingOn::new("drain", text));
         drained = false;
     }
-    // What it has deleted nobody else can tell later.
+    // No other node could report its deletes later.
     let settled = memory
         .stage_since
         .is_some_and(|since| observed.settled >= Some(since));

@@ -18,7 +18,7 @@ use std::time::Duration;
 /// If nothing is relayed for this long, the peers have applied the rest before their modules could relay it.
 const RELAY_MAX: Duration = Duration::from_secs(90);
 
-/// What a node has to do about its subscription to one that is removed.
+/// The required step for a subscription to a removed node.
 enum CleanupDuty {
     Drop,
     /// Have all tables compared, and drop it.
@@ -29,7 +29,7 @@ enum CleanupDuty {
     Await,
 }
 
-/// Their origins stay: their numbers would be reused.
+/// Drops the edges of removed nodes. Their origins stay, or their numbers would be reused.
 pub(super) fn forget_removed(view: &View<'_>, plan: &mut Plan) {
     for (node, tombstone) in &view.roster.tombstones {
         for (subscription, facts) in remnants_of(view.postgres, *node, tombstone) {
@@ -199,8 +199,8 @@ pub fn follower_of_removed(roster: &Roster) -> Option<(NodeId, NodeId)> {
     found.next().map(|(record, gone)| (record.node, gone))
 }
 
-/// What this node's record says of the edges from removed nodes, until they are dropped. `Disabled` promises that the
-/// position rises by relay alone.
+/// The edges from removed nodes for this node's record, until they are dropped. `Disabled` promises that the position
+/// rises by relay alone.
 pub(super) fn edge_reports(inputs: &Inputs<'_>) -> BTreeMap<NodeId, EdgeReport> {
     let report = |(node, tombstone): (&NodeId, &Tombstone)| {
         let (state, position) = match inputs.observed.postgres.known() {

@@ -1,6 +1,5 @@
-//! A node that has lost what it needs next from a member is synchronised anew, by itself, when
-//! its own changes still go to every member: then nothing is lost by emptying it. Whether, and what
-//! is in the way. How it goes is in [`crate::join`], which proves all of it again.
+//! A node with a gap resynchronises automatically when its own changes still go to every member: then nothing is lost
+//! by emptying it. Whether, and what is in the way. How it goes is in [`crate::join`], which proves all of it again.
 
 use super::slots::{SlotView, slot_holders};
 use super::{Inputs, Plan, View, edge_reports};
@@ -13,12 +12,12 @@ use crate::schema::order::Diverged;
 use crate::status::{Finding, FindingCode, Health};
 use std::collections::BTreeSet;
 
-/// What the edges of this node have lost.
+/// The gaps on this node's edges.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Loss {
     /// Nothing.
     Nothing,
-    /// This node can be synchronised anew.
+    /// This node can be resynchronised.
     Resyncable,
     /// It can when this is no more so.
     Waits(String),
@@ -27,13 +26,13 @@ pub(super) enum Loss {
     BothSides(String),
 }
 
-/// Is this node to be synchronised anew?
+/// Should this node be resynchronised?
 #[must_use]
 pub fn resync_wanted(inputs: &Inputs<'_>) -> bool {
     View::of(inputs).is_some_and(|view| assess_loss(&view) == Loss::Resyncable)
 }
 
-/// Which end of the edge from a member has a schema that the mesh can't follow, as far as this node has found.
+/// The end of the edge from a member whose schema the mesh can't follow, if this node has found one.
 pub(super) fn diverged_end(inputs: &Inputs<'_>, record: &NodeRecord) -> Option<Diverged> {
     inputs.observed.stuck.get(&record.node)?.diverged
 }
@@ -88,7 +87,7 @@ pub(super) fn assess_loss(view: &View<'_>) -> Loss {
     Loss::Resyncable
 }
 
-/// What this node held before it was emptied, as long as it is kept.
+/// Reports the exports from before this node was emptied, while they exist.
 pub(super) fn add_findings(view: &View<'_>, plan: &mut Plan) {
     for file in &view.inputs.observed.exports {
         if file.ends_with(UNSENT) {
@@ -130,7 +129,7 @@ fn lacks_own_changes(view: &View<'_>, record: &NodeRecord, kept: &BTreeSet<NodeI
     says_so || !kept.contains(&record.node)
 }
 
-/// What has to become so with one member before this node may be emptied.
+/// The condition on one member that must hold before this node is emptied.
 fn resync_obstacle(
     view: &View<'_>,
     record: &NodeRecord,

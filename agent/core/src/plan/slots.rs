@@ -101,7 +101,7 @@ pub(crate) fn slot_holders(view_of: &SlotView<'_>) -> std::collections::BTreeSet
         .collect()
 }
 
-/// Slots that somebody has dropped and made anew: what was written in between never arrives.
+/// Reports slots that were dropped and recreated: what was written in between never arrives.
 pub(super) fn add_findings(view: &View<'_>, plan: &mut Plan) {
     for subscriber in view.roster.members() {
         let Some(epoch) = view.roster.epoch(subscriber) else {
@@ -123,7 +123,7 @@ pub(super) fn add_findings(view: &View<'_>, plan: &mut Plan) {
     }
 }
 
-/// What [`slot_holders`] looks at.
+/// The inputs of [`slot_holders`].
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct SlotView<'a> {
     pub(crate) me: (NodeId, DataEpoch),

@@ -1,4 +1,5 @@
-//! What is received but not applied. A spool may have the only copy of a commit, so its subscription runs until it is drained.
+//! Reports changes that are received but not applied. A spool may have the only copy of a commit, so its subscription
+//! runs until it is drained.
 
 use super::history::distrust_reason;
 use super::relays::Inbound;

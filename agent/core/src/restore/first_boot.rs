@@ -1,4 +1,4 @@
-//! What new machines make of `[restore]` and the repository's contents: see `docs/design/backup.md`.
+//! Decides a first boot from `[restore]` and the repository's contents: see `docs/design/backup.md`.
 
 use super::Target;
 use crate::backup::Stanza;
@@ -34,7 +34,7 @@ pub enum FirstBoot {
     Restore {
         /// To which moment.
         target: Target,
-        /// Of which mesh; by default of the only line of descent.
+        /// The mesh to restore; by default the only line of descent.
         mesh: Option<String>,
     },
     /// Another mesh may still be running.

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 pub enum RestoreStep {
     /// The backup is restored beside the old database, and recovered.
     Restore,
-    /// What belonged to the old mesh is taken out of it.
+    /// The old mesh's objects are removed from the copy.
     Strip,
     /// Identity, certificates, CA, keyring and roster of the old mesh are set aside.
     SetIdentityAside,
@@ -29,7 +29,7 @@ pub enum RestoreStep {
     StartServer,
 }
 
-/// What becomes of this node.
+/// This node's role in the restored mesh.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Role {
@@ -42,7 +42,7 @@ pub enum Role {
 }
 
 impl Role {
-    /// What has to be done on it, in this order.
+    /// The role's steps, in order.
     #[must_use]
     pub fn steps(self) -> &'static [RestoreStep] {
         match self {
@@ -69,7 +69,7 @@ impl Role {
 /// How far it has come on this node; kept in a file until it is done.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MeshRestoreState {
-    /// What becomes of this node.
+    /// This node's role in the restored mesh.
     pub role: Role,
     /// Part of the names under which things are set aside: when it began.
     pub stamp: String,
@@ -87,7 +87,7 @@ pub struct MeshRestoreState {
     /// The mesh's settings that the backup has.
     #[serde(default, skip_serializing_if = "MeshConfig::is_initial")]
     pub config: MeshConfig,
-    /// What the restored database may lack.
+    /// A warning about commits that the restored database may lack.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
 }

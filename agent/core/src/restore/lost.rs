@@ -12,11 +12,11 @@ pub type Values = BTreeMap<String, Option<String>>;
 /// One row that isn't what it was.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LostRow {
-    /// Its key, in the key's order; empty if the table has none.
+    /// The key, in the key's order; empty if the table has none.
     pub key: Vec<String>,
-    /// What it was.
+    /// The row in the backup.
     pub then: Values,
-    /// What it is now; nothing when it was deleted.
+    /// The current row; `None` if it was deleted.
     pub now: Option<Values>,
     /// When it got what it has now, where the server still knows.
     pub changed_at: Option<String>,
@@ -41,7 +41,7 @@ impl LostRow {
     }
 }
 
-/// What was written back to one table.
+/// The rows that were written back to one table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Default)]
 pub struct WrittenRows {
     /// Rows inserted again.
@@ -68,7 +68,7 @@ pub struct LostTable {
     pub new: u64,
     /// The first of those that are gone or changed.
     pub rows: Vec<LostRow>,
-    /// What was written back; nothing in a dry run.
+    /// The rows that were written back; `None` in a dry run.
     pub written: Option<WrittenRows>,
     /// Why it could not be compared, or not be written back to the end.
     pub problem: Option<String>,
@@ -77,15 +77,15 @@ pub struct LostTable {
 /// A comparison with the past.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LostReport {
-    /// Of all documents.
+    /// The version of the JSON format.
     pub schema_version: u32,
-    /// What was asked for.
+    /// The requested target.
     pub target: Target,
     /// The last commit that the past holds, in PostgreSQL's words.
     pub recovered_to: Option<String>,
-    /// Whose backup it was.
+    /// The backup's stanza.
     pub stanza: String,
-    /// Which.
+    /// The backup's label.
     pub backup: String,
     /// The tables.
     pub tables: Vec<LostTable>,

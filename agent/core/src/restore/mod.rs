@@ -42,9 +42,9 @@ pub enum Unreachable {
     /// No such stanza.
     #[error("the repository has no stanza {wanted:?}; it has: {known}")]
     NoStanza {
-        /// What was asked for.
+        /// The requested target.
         wanted: String,
-        /// What there is.
+        /// The available choices.
         known: String,
     },
     /// The WAL behind every backup ends before it.
@@ -163,16 +163,16 @@ fn candidate_backups<'a>(
     Ok(all.collect())
 }
 
-/// What a restore takes and what the disk has, bytes.
+/// The required and the available disk space, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RestoreSpace {
-    /// What the restored database takes.
+    /// The size of the restored database.
     pub database_bytes: u64,
-    /// What is free on the disk.
+    /// The free space on the disk.
     pub free_bytes: u64,
     /// The disk's size.
     pub total_bytes: u64,
-    /// What has to stay free when it is the disk of the live database as well, percent.
+    /// The percentage that must stay free if the live database shares the disk.
     pub reserve_percent: u8,
 }
 

@@ -14,7 +14,7 @@ pub struct ProvenTable {
     pub table: String,
     /// Rows it had at that moment.
     pub rows: u64,
-    /// What is wrong with the restored one; nothing when all rows are equal.
+    /// The problem of the restored table; `None` if all rows are equal.
     pub problem: Option<String>,
 }
 
@@ -43,13 +43,13 @@ impl ProvenTable {
 pub struct Proof {
     /// When it ended.
     pub at: Wall,
-    /// Whose backups.
+    /// The backup's stanza.
     pub stanza: Stanza,
-    /// Which.
+    /// The backup's label.
     pub backup: String,
     /// The moment whose rows were compared.
     pub moment: Wall,
-    /// Its position in the WAL: everything before, nothing behind.
+    /// The position in the WAL: everything before, nothing behind.
     pub position: Lsn,
     /// The last commit that was replayed, in PostgreSQL's words.
     pub recovered_to: Option<String>,
@@ -59,7 +59,7 @@ pub struct Proof {
     pub replay_ms: u64,
     /// The tables.
     pub tables: Vec<ProvenTable>,
-    /// What pg_amcheck has found; nothing when all is sound.
+    /// The findings of pg_amcheck, if any.
     pub damage: Option<String>,
 }
 
@@ -82,7 +82,7 @@ impl Proof {
         self.tables.iter().map(|table| table.rows).sum()
     }
 
-    /// What is wrong, in one line; nothing when it holds.
+    /// Describes the failure in one line; `None` if the verification has passed.
     #[must_use]
     pub fn flaw(&self) -> Option<String> {
         let table = self.tables.iter().find_map(|table| {
@@ -93,7 +93,7 @@ impl Proof {
     }
 }
 
-/// What is remembered of proofs, in a file.
+/// The stored results of backup verifications.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
 pub struct Proofs {
     /// The last one that held.

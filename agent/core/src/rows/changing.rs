@@ -6,7 +6,7 @@ use super::rule::{at_author, deleted_later};
 use super::{RowState, Stamp};
 use crate::ids::NodeId;
 
-/// What two readings with a fence between them show of such a row.
+/// The evidence from two readings of a row with a fence between them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Missed {
     /// The place of the node that has written its newest version.

@@ -14,17 +14,17 @@ use std::time::Duration;
 
 pub use crate::verify::ComparisonFailure;
 
-/// Batches of rows that are looked at side by side. For each look a node reads its own deletes from the WAL,
-/// and those at the same moment share one reading.
+/// The number of batches that are read concurrently. For each look a node reads its own deletes from the WAL, and those
+/// at the same moment share one reading.
 const BATCHES_AT_ONCE: usize = 4;
 
 /// A row's values: the text of each stored column by its name.
 pub type RowValues = BTreeMap<String, Option<String>>;
 
-/// What a version contains, or who can tell.
+/// A version's values, or the node that has them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Content {
-    /// Its values.
+    /// The row's values.
     Values(RowValues),
     /// They are too large to travel with others: whoever needs them asks this node for the version with
     /// this token (see [`Version::token`]).
@@ -32,7 +32,7 @@ pub enum Content {
 }
 
 impl Content {
-    /// Its values, where they are here.
+    /// The values, if they are included.
     #[must_use]
     pub fn values(&self) -> Option<&RowValues> {
         match self {
@@ -53,7 +53,7 @@ impl Content {
 /// A part of a large value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ValuePart {
-    /// Its text; `None`: the value is NULL.
+    /// The text; `None`: the value is NULL.
     pub text: Option<String>,
     /// Does something follow?
     pub more: bool,
@@ -68,9 +68,9 @@ impl ValuePart {
 /// A version to be made everybody's.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RightVersion {
-    /// Which version it is; `None` where nobody knows.
+    /// The version's stamp, if it is known.
     pub stamp: Option<Stamp>,
-    /// What it contains.
+    /// The version's content.
     pub content: Content,
 }
 
@@ -84,14 +84,14 @@ impl RightVersion {
     }
 }
 
-/// What one node is to do about one row: only if it still holds what was seen.
+/// An order to repair one row on one node, if that row is unchanged since it was read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Repair {
     /// The row.
     pub key: Key,
     /// The transaction that wrote what was seen there; `None`: there was no row.
     pub seen: Option<u32>,
-    /// What is right; `None`: no row.
+    /// The winning version; `None` removes the row.
     pub right: Option<RightVersion>,
     /// Why, for people.
     pub rule: String,
@@ -150,7 +150,7 @@ impl Repair {
     }
 }
 
-/// What came of a repair.
+/// The outcome of a repair.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RepairOutcome {
     /// It is done.
@@ -169,7 +169,7 @@ pub trait Rows: Sync {
     fn me(&self) -> NodeId;
     /// All nodes that must agree.
     fn nodes(&self) -> Vec<NodeId>;
-    /// What a node knows of each of these keys, in their order, and when it looked.
+    /// Reads the state of these keys on a node, in their order, with the time of the reading.
     fn read_states(
         &self,
         node: NodeId,
@@ -187,8 +187,8 @@ pub trait Rows: Sync {
     }
     /// Returns when everything that was committed on any node before the call has arrived on all.
     fn fence(&self) -> impl Future<Output = Result<(), ComparisonFailure>> + Send;
-    /// What these versions (see [`Version::token`]) contain, as far as the node still has them. A row of a merged
-    /// table is never fetched as [`super::ANY_VERSION`]: the changes that are on their way must count exactly once.
+    /// Fetches the values of these versions (see [`Version::token`]), if the node still has them. A row of a merged
+    /// table is never fetched as [`super::ANY_VERSION`]: changes in transit must count exactly once.
     fn fetch(
         &self,
         node: NodeId,
@@ -224,24 +224,24 @@ pub trait Rows: Sync {
     ) -> impl Future<Output = Result<Vec<RepairOutcome>, ComparisonFailure>> + Send;
 }
 
-/// What a round has found, for each table.
+/// The result of a round for one table.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct CheckedTable {
     /// The same on all nodes, or on none: nothing is open about them.
     pub equal: BTreeSet<Key>,
-    /// Those of them that another node has ordered repairs of.
+    /// The equal rows that another node has ordered repairs of.
     pub awaited: BTreeSet<Key>,
-    /// Those of them that another node has deleted.
+    /// The equal rows that another node has deleted.
     pub deleted_elsewhere: BTreeSet<Key>,
-    /// Those of them that this node has deleted, and a repair has brought back.
+    /// The equal rows that this node has deleted, and a repair has brought back.
     pub restored: BTreeSet<Key>,
-    /// Repaired on at least one node; to be looked at once more.
+    /// Rows that were repaired on at least one node, and need another check.
     pub repaired: Vec<Key>,
-    /// Being written to, or not to be repaired now; to be looked at again.
+    /// Rows that are being written or can't be repaired now, and need another check.
     pub open: Vec<Key>,
     /// Other rows that were met, and may be wrong as well.
     pub conflicting: BTreeSet<Key>,
-    /// What the rule says of those that were not the same at two looks behind a fence.
+    /// The resolutions of the rows that differed in two readings with a fence between them.
     pub resolutions: BTreeMap<Key, RowResolution>,
     /// Why some are open that will stay so without help, for people.
     pub problems: BTreeMap<Key, String>,
@@ -378,7 +378,7 @@ enum Deletes {
     Optional,
 }
 
-/// What each node holds, in the order of [`Rows::nodes`].
+/// The row's state on each node, in the order of [`Rows::nodes`].
 type RowStates = BTreeMap<Key, Vec<RowState>>;
 
 impl CheckedTable {
@@ -517,7 +517,7 @@ impl TableCheck<'_> {
     }
 }
 
-/// Those of these rows that were not the same everywhere at two looks.
+/// Returns the rows that differ in both readings.
 async fn confirm_differences<H: Rows>(
     host: &H,
     table: &str,

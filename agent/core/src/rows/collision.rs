@@ -168,7 +168,7 @@ pub(super) struct BlockedRepair<'a> {
 /// The row that keeps the value.
 struct CollisionWinner<'a> {
     row: &'a ObservedRow,
-    /// Its repairs that the loser has blocked, if they can travel with the orders for the loser.
+    /// The repairs that the loser has blocked, if they can travel with the orders for the loser.
     blocked: Vec<&'a BlockedRepair<'a>>,
 }
 
@@ -199,7 +199,7 @@ pub(super) enum Resolution {
     Refused(String),
 }
 
-/// The one whose rival is the newest: where that one goes, the others do as well.
+/// Picks the repair whose conflicting row is the newest: if that row loses, the others do too.
 async fn newest_conflict<'a, H: Rows>(
     host: &H,
     table: &str,
@@ -289,8 +289,8 @@ pub(super) async fn resolve_collision<H: Rows>(
     })
 }
 
-/// Reads a row whose repairs one rival has blocked, and that rival. Also returns the repair to go by: if possible on a node whose
-/// copy of the rival is not stale. `None` if this round can't decide between them.
+/// Reads a row whose repairs are blocked, and the conflicting row. Also returns the repair to go by: if possible on a
+/// node whose copy of the conflicting row is not stale. `None` if this round can't decide between them.
 async fn read_pair<'a, H: Rows>(
     host: &H,
     table: &str,
@@ -431,7 +431,7 @@ fn earlier_version(
     Some((*nodes.get(index)?, row))
 }
 
-/// Does the version of the rival that was read, and no other, keep the node from repairing the row? It may have got another value
+/// Does exactly the version of the conflicting row that was read block the repair? It may have got another value
 /// meanwhile, and then both can stay.
 async fn still_blocked<H: Rows>(
     host: &H,

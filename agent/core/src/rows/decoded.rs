@@ -148,7 +148,7 @@ impl<'a> LineReader<'a> {
         }
     }
 
-    /// What comes before the first `end` that is in no double quotes; `end` is taken, too.
+    /// Consumes the text up to and including the first `end` outside double quotes, and returns it without `end`.
     fn take_until(&mut self, end: &str) -> Result<&'a str, BadLine> {
         let mut quoted = false;
         for (index, letter) in self.rest.char_indices() {

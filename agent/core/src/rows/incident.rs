@@ -31,7 +31,8 @@ pub struct IncidentCounts {
 }
 
 impl IncidentCounts {
-    /// What `status` says. An undone update is a remark: like any update that loses a conflict, it leaves its row intact.
+    /// The findings for `status`. An undone update is a remark: like any update that loses a conflict, it leaves its
+    /// row intact.
     #[must_use]
     pub fn findings(&self) -> Vec<Finding> {
         let kinds = [

@@ -14,7 +14,7 @@ use std::pin::pin;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-/// Of the keys and values in one call, unless it has only one row. A request may have 4 MiB.
+/// The maximum size of the keys and values in one call, unless it has only one row. A request may have 4 MiB.
 const BYTES_MAX: usize = 2 << 20;
 
 type Answer<T> = Result<T, ComparisonFailure>;

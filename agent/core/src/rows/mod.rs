@@ -1,8 +1,8 @@
 //! Rows that may not be the same on all nodes: who is right about them, and repairing the others.
 //!
-//! Concurrent writes of one key can leave nodes different: an update meets a delete, or two rows get one unique value. The
-//! rows it may have happened to are *suspects*: those that a conflict named, and those that a node has deleted itself. They
-//! are compared on all nodes behind a fence and, where they differ, made equal by one rule (`rule`).
+//! Concurrent writes of one key can leave nodes different: an update meets a delete, or two rows get one unique value.
+//! Such rows are *queued* for comparison: those with a conflict, and those that a node has deleted itself. They are
+//! compared on all nodes behind a fence and, where they differ, made equal by one rule (`rule`).
 //!
 //! Must not know how a row is read or written.
 
@@ -41,8 +41,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Which version of a row it is: its commit time and the node that committed it, in the order of
-/// last-update-wins. Origin numbers differ between nodes; this doesn't.
+/// The identity of a row version: its commit time and the node that committed it, in the order of last-update-wins.
+/// Origin numbers differ between nodes; this doesn't.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Stamp {
     /// Microseconds since 1970-01-01 UTC, by the author's clock.
@@ -56,7 +56,7 @@ pub struct Stamp {
 pub struct Version {
     /// `None` where the server doesn't know any more: frozen long ago, or copied by a join.
     pub stamp: Option<Stamp>,
-    /// What it contains.
+    /// The hash of the values.
     pub hash: RowHash,
     /// The transaction that wrote it on that node (`xmin`): a repair changes only what was seen.
     pub token: u32,
@@ -68,7 +68,7 @@ pub struct Version {
 /// earlier release finds no row.
 pub const ANY_VERSION: u32 = 0;
 
-/// What one node knows of one key.
+/// The state of one key on one node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct RowState {
     /// The row, if there is one.
@@ -77,7 +77,7 @@ pub struct RowState {
     pub deleted_us: Option<i64>,
     /// Own deletes before this time are unknown; `None`: this node has known them all.
     pub deletes_since_us: Option<i64>,
-    /// Has this node ordered repairs of it that may still be on their way?
+    /// Has this node ordered repairs of it that may still be in transit?
     pub ordered: bool,
     /// When the newest change of it was committed that this node has skipped; microseconds. Of a version
     /// that is no newer this node doesn't know whether it was changed or deleted later.
@@ -96,9 +96,8 @@ pub const UNDONE_UPDATE: &str = "an older update to the unique value of another 
 pub const STALE_CONFLICTING_ROW: &str =
     "an outdated row with the same unique value: its newest version follows";
 
-/// When a repair that was ordered is carried out at the latest, by the clock of the node that does
-/// it: after that it is refused. A repair that was on its way for longer may bring back a row that
-/// was deleted meanwhile.
+/// When a repair that was ordered is carried out at the latest, by the clock of the node that does it: after that it is
+/// refused. A repair that was in transit for longer may bring back a row that was deleted meanwhile.
 pub const ORDER_MAX: Duration = Duration::from_secs(5);
 
 /// The same for a row that is too large to travel with others: the node that repairs it fetches its values first.
@@ -108,10 +107,10 @@ pub const LARGE_ORDER_MAX: Duration = Duration::from_secs(30);
 /// for, and some reserve.
 pub const ORDERED_FOR: Duration = Duration::from_secs(10);
 
-/// What becomes of a name in the list.
+/// The outcome for a queued key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum QueueOutcome {
-    /// It is looked at again.
+    /// The key is checked again.
     Stays,
     /// It stays, and this node's orders are over.
     OrdersOver,
@@ -119,9 +118,9 @@ pub enum QueueOutcome {
     Goes,
 }
 
-/// What becomes of a row that was seen to be the same on all nodes. `ordered` is how long ago this
-/// node has ordered repairs of it, `awaited` whether another node's may still be on their way:
-/// until they are over the own delete is remembered, because it decides against them.
+/// Decides whether a row that is equal on all nodes leaves the queue. `ordered` is how long ago this node has ordered
+/// repairs of it, `awaited` whether another node's may still be in transit: until they are over the own delete is
+/// remembered, because it decides against them.
 #[must_use]
 pub fn queue_outcome(ordered: Option<Duration>, awaited: bool) -> QueueOutcome {
     match ordered {
@@ -170,7 +169,7 @@ pub struct RowsView {
     pub incidents: incident::IncidentCounts,
 }
 
-/// Rows that can't be repaired are told one by one up to this many.
+/// The maximum number of unrepairable rows that are listed.
 const PROBLEMS_MAX: usize = 20;
 
 impl RowsView {
@@ -240,8 +239,7 @@ pub fn classify_table(table: &str, tables: &TablesReport) -> Comparable {
     }
 }
 
-/// When a node looked, by its own clock: what it is told to do about it is no longer valid some
-/// time after.
+/// The time of a reading, by the reading node's clock. Repairs expire some time after it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ReadTime {
     /// Random for each start of its agent.
@@ -263,7 +261,7 @@ impl ReadTime {
     }
 }
 
-/// Why a row is looked at.
+/// The reason why a row is queued.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum QueueReason {
@@ -273,7 +271,7 @@ pub enum QueueReason {
     Delete,
     /// A comparison of whole tables found it different.
     Verify,
-    /// It was repaired, and is looked at once more.
+    /// The row was repaired, and needs another check.
     Repair,
     /// It was written while another node changed its table.
     Schema,
@@ -304,7 +302,7 @@ impl QueueReason {
 pub struct QueuedKey {
     /// schema.table, quoted where needed.
     pub table: String,
-    /// Its primary key: the text of each column, in the order of the key's index.
+    /// The primary key: the text of each column, in the order of the key's index.
     pub key: Key,
     /// Are these only the beginnings of the values? All rows that begin so are meant; without any
     /// values the whole table.

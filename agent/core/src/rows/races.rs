@@ -1,4 +1,5 @@
-//! Which WAL must be decoded for this node's own deletes, and which can be skipped: see `docs/design/row-check.md`.
+//! Decides which WAL must be decoded for this node's own deletes, and which can be skipped: see
+//! `docs/design/row-check.md`.
 //!
 //! Must not know how anomalies are counted, or how deletes are read.
 
@@ -19,7 +20,7 @@ const FENCES_AFTER_ANOMALY: u8 = 2;
 /// Positions in the WAL of members.
 type Positions = BTreeMap<NodeId, Lsn>;
 
-/// What the members' records say about the changes that they have written and applied.
+/// The written and applied positions in the members' records.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct MeshProgress {
     /// Each member's count of anomalies, and its schema changes; `None` if one doesn't count.
@@ -60,14 +61,14 @@ impl MeshProgress {
     }
 }
 
-/// What becomes of the WAL that was neither decoded nor skipped yet.
+/// The decision about the WAL that was neither decoded nor skipped yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WalStep {
     /// Its deletes may have raced with something.
     Decode,
     /// Up to here, each delete has removed the same row version on all nodes.
     Skip(Lsn),
-    /// That is not known yet.
+    /// WAL is retained until a race is confirmed or ruled out.
     Retain,
 }
 

@@ -9,6 +9,6 @@ pub struct Referrers {
     pub constraint: String,
     /// How many, counted up to a thousand.
     pub rows: u64,
-    /// What makes them refer to it no longer: SQL.
+    /// The SQL statement that removes the references.
     pub command: String,
 }

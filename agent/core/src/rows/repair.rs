@@ -1,4 +1,4 @@
-//! What is done about rows that differ: each node gets the version that is right.
+//! Repairs rows that differ: each node gets the winning version.
 //!
 //! Must not decide which version is right: `rule` does.
 
@@ -71,7 +71,7 @@ pub(super) async fn repair_all<H: Rows>(
     let mut outcomes: BTreeMap<&Key, Vec<(usize, &Repair, RepairOutcome)>> = BTreeMap::new();
     let done = join_all(orders).await;
     for (index, (repairs, done)) in done.iter().enumerate() {
-        // A node that did not answer may have repaired some: all are looked at again.
+        // A node that did not answer may have repaired some, so all are checked again.
         let lost = |_| RepairOutcome::Raced;
         let done: Vec<RepairOutcome> = match done {
             Ok(done) if done.len() == repairs.len() => done.clone(),
@@ -174,7 +174,7 @@ fn note_outcomes(
     }
 }
 
-/// What every version that stays contains, as far as it is still there.
+/// Fetches the values of the winning versions that still exist.
 async fn fetch_winners<H: Rows>(
     host: &H,
     table: &str,
@@ -216,7 +216,7 @@ async fn fetch_winners<H: Rows>(
     Ok(found)
 }
 
-/// What the node at this place has to do.
+/// The repairs for the node at this index.
 fn repairs_for_node(
     wrong: &[DivergentRow],
     values: &BTreeMap<Key, RightVersion>,

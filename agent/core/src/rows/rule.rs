@@ -1,4 +1,4 @@
-//! Who is right about a row: one rule, the same on every node that applies it.
+//! The rule that picks a row's winning version. It is the same on every node.
 //!
 //! The order is last-update-wins over all versions and deletes, as far as anything of them is
 //! left. Where a version was overtaken somewhere, its own author is the witness: what is live
@@ -10,7 +10,7 @@ use crate::ids::NodeId;
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// What is to be done about a row.
+/// The resolution of a row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RowResolution {
     /// The same everywhere: nothing.
@@ -21,7 +21,7 @@ pub enum RowResolution {
     Goes(Reason),
 }
 
-/// Which part of the rule decided.
+/// The part of the rule that decided.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reason {
     /// It is live at its author: no later delete can exist.
@@ -35,8 +35,8 @@ pub enum Reason {
     DeletedEarlier,
     /// Nobody knows who deleted it at its author, because the list of deletes has a gap.
     DeletesUnknown,
-    /// Its author was removed or is down, and nobody has deleted it: what it wrote last may have
-    /// reached some nodes only.
+    /// The row's author was removed or is down, and nobody has deleted it: what it wrote last may have reached some
+    /// nodes only.
     AuthorGone,
     /// No version has a known author: most nodes decide.
     Majority,
@@ -125,7 +125,7 @@ fn judge_versions(nodes: &[NodeId], states: &[RowState]) -> RowResolution {
     let hashes = states.iter().map(|one| one.row.map(|row| row.hash));
     let hashes: Vec<_> = hashes.collect();
     let equal = hashes.windows(2).all(|pair| pair[0] == pair[1]);
-    // Of equal rows, too, one may go: it may have reached all others after the delete, and was gone
+    // Even a row that is equal everywhere may be deleted: it may have reached all others after the delete, and was gone
     // at its author alone.
     if let Some(resolution) = author_is_gone(nodes, states)
         && (!equal || matches!(resolution, RowResolution::Goes(_)))
@@ -138,7 +138,7 @@ fn judge_versions(nodes: &[NodeId], states: &[RowState]) -> RowResolution {
         .filter(|(stamp, _)| at_author(nodes, states, *stamp))
         .collect();
     if equal {
-        // Those that should have deleted it may have skipped that, and it came late to the one that did.
+        // The nodes that should have deleted it may have skipped that, and it came late to the one that did.
         let skipped = live.is_empty() && states.iter().any(RowState::has_skipped_delete);
         let newest = known.iter().max().filter(|_| skipped);
         return match newest.is_some_and(|(stamp, _)| deleted_later(nodes, states, *stamp)) {
@@ -250,7 +250,7 @@ fn none_is_live(
     RowResolution::Stays(index, Reason::DeletedEarlier)
 }
 
-/// What most nodes hold; among equals, what the node with the lowest UUID holds.
+/// Picks the version that most nodes hold. In a tie, the node with the lowest UUID wins.
 fn resolve_by_majority(nodes: &[NodeId], hashes: &[Option<[i64; 2]>]) -> RowResolution {
     let mut votes: BTreeMap<Option<[i64; 2]>, (usize, NodeId, usize)> = BTreeMap::new();
     for ((index, hash), node) in hashes.iter().enumerate().zip(nodes) {

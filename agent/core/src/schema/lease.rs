@@ -46,7 +46,7 @@ impl Term {
         Term(round.saturating_mul(AUTHORS) + u64::from(holder.0))
     }
 
-    /// Whose it is.
+    /// The ordinal of the term's holder.
     #[must_use]
     pub fn holder(self) -> Ordinal {
         Ordinal(u16::try_from(self.0 % AUTHORS).unwrap_or(0))
@@ -59,7 +59,7 @@ impl fmt::Display for Term {
     }
 }
 
-/// What a member is asked.
+/// The operation on the lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RequestKind {
     /// Grant a new lease.
@@ -84,9 +84,9 @@ impl RequestKind {
 /// A question to a member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SchemaRequest {
-    /// What for.
+    /// The operation on the lease.
     pub kind: RequestKind,
-    /// Which lease.
+    /// The lease's term.
     pub term: Term,
     /// The last lease that the asking node held. Of two that wait, the one whose last lease is older
     /// goes first.

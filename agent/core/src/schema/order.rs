@@ -12,7 +12,7 @@ use std::time::Duration;
 /// by some seconds.
 const DIFFERENT_MAX: Duration = Duration::from_secs(15);
 
-/// Which schema changes a server has run.
+/// The schema changes that a server has run.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SchemaProgress {
     /// The number of the newest change of each node.
@@ -55,7 +55,7 @@ pub enum ChangeOrder {
     Overtaking,
 }
 
-/// Which end of an edge has a schema that the mesh can't follow, and is resynchronised.
+/// The end of an edge that has a schema that the mesh can't follow, and is resynchronised.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Diverged {
     /// This node.
@@ -65,7 +65,7 @@ pub enum Diverged {
 }
 
 impl ChangeOrder {
-    /// Who has diverged if such a change can't be applied.
+    /// The end that has diverged if such a change can't be applied.
     #[must_use]
     pub fn diverged(self) -> Option<Diverged> {
         match self {
@@ -79,7 +79,7 @@ impl ChangeOrder {
 /// For how long the schema of this node has differed from that of another one.
 #[derive(Debug, Default)]
 pub struct SchemaDifference {
-    /// Which changes both had run, and when the schemas were first found different with these.
+    /// The changes that both had run, and when the schemas were first found different with these.
     first: Option<((u64, u64), Mono)>,
 }
 

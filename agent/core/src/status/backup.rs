@@ -11,8 +11,7 @@ use serde::{Deserialize, Serialize};
 pub struct BackupReport {
     /// Where they are kept, in words.
     pub repository: String,
-    /// Who owns them, the highest claim first. More than one only for a moment, and where the mesh
-    /// is parted.
+    /// The backup owners, the highest claim first. More than one only for a moment, and where the mesh is parted.
     pub owners: Vec<BackupOwner>,
     /// Since when the answering node archives every segment of its WAL, if it does.
     pub archiving: Option<Wall>,
@@ -28,12 +27,12 @@ pub struct BackupReport {
     pub last: Option<LastBackup>,
     /// The next that the schedules want, where the answering node is the owner.
     pub next: Option<(BackupKind, Wall)>,
-    /// What can be restored with the commits of all nodes, over all owners.
+    /// The spans that can be restored with the commits of all nodes, over all owners.
     pub windows: Vec<RestoreWindow>,
-    /// What can be restored, but may lack the commits of some node.
+    /// The spans that can be restored, but may lack the commits of some node.
     #[serde(default)]
     pub partial: Vec<RestoreWindow>,
-    /// What lies between and can't.
+    /// The spans that can't be restored.
     pub gaps: Vec<Gap>,
     /// Why the answering node can't own the backups, where it can't.
     pub unable: Option<String>,
@@ -44,9 +43,9 @@ pub struct BackupReport {
 /// A node that owns the backups.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupOwner {
-    /// Who.
+    /// The node's ID.
     pub node: NodeId,
-    /// Its name.
+    /// The node's name.
     pub name: String,
     /// The epoch of its claim.
     pub epoch: u64,
@@ -58,14 +57,14 @@ pub struct BackupOwner {
     pub reachable: bool,
     /// Up to when its WAL is in the repository, as it last said.
     pub archived_until: Option<Wall>,
-    /// What is wrong there; empty when nothing is.
+    /// The owner's problem; empty if there is none.
     pub problem: String,
 }
 
 /// A backup under way.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RunningBackup {
-    /// What it rests on.
+    /// The type of backup: full, differential or incremental.
     pub kind: BackupKind,
     /// Since when.
     pub since: Wall,
@@ -78,12 +77,12 @@ pub struct RunningBackup {
 pub struct LastBackup {
     /// pgBackRest's name for it.
     pub label: String,
-    /// What it rests on.
+    /// The type of backup: full, differential or incremental.
     pub kind: BackupKind,
-    /// Of which node; empty where it isn't noted.
+    /// The name of the backup's node; empty if it is unknown.
     pub node_name: String,
     /// When it was complete.
     pub stopped_at: Wall,
-    /// What it takes in the repository, bytes.
+    /// The backup's own size in the repository, in bytes.
     pub stored_bytes: u64,
 }

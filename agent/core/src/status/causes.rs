@@ -1,4 +1,4 @@
-//! Which findings are consequences of another.
+//! Groups findings under their causes.
 //!
 //! Findings of other versions arrive as text, so the nodes that one is about are recognised by their names.
 
@@ -8,9 +8,9 @@ use std::cmp::Reverse;
 /// A finding, and those that end with it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Cause<'a> {
-    /// What to correct.
+    /// The cause.
     pub finding: &'a Finding,
-    /// What follows from it.
+    /// The findings that follow from it.
     pub consequences: Vec<&'a Finding>,
 }
 
@@ -23,7 +23,7 @@ impl Cause<'_> {
     }
 }
 
-/// These take a node out of replication if they are critical. Each explains those after it.
+/// Findings that take a node out of replication if they are critical. Each explains those after it.
 const OUTAGES: [Code; 6] = [
     Code::Standby,
     Code::SettingDrift,
@@ -43,7 +43,7 @@ const VITAL: [&str; 6] = [
     "wal_level ",
 ];
 
-/// What a node reports of itself during its outage.
+/// Findings that a node reports about itself during its outage.
 const OF_ITSELF: [Code; 8] = [
     Code::ActionFailed,
     Code::BackupUnable,
@@ -55,7 +55,7 @@ const OF_ITSELF: [Code; 8] = [
     Code::SchemaRefused,
 ];
 
-/// What is reported of the edges of a node that is out, with its name.
+/// Findings about the edges of an unavailable node, which name it.
 const OF_ITS_EDGES: [Code; 9] = [
     Code::BackupOwnerGone,
     Code::EdgeDown,
@@ -68,10 +68,10 @@ const OF_ITS_EDGES: [Code; 9] = [
     Code::SlotRetains,
 ];
 
-/// What any outage may cause.
+/// Findings that any outage may cause.
 const OF_THE_MESH: [Code; 2] = [Code::CommitsUnsent, Code::CopiesMissing];
 
-/// These say why one edge is down or slow.
+/// Findings that explain why one edge is down or slow.
 const EDGE_FAULTS: [Code; 8] = [
     Code::ApplyBlocked,
     Code::ApplyStuck,

@@ -1,9 +1,9 @@
-//! Which findings a node sends to the others, and how they show there.
+//! Selects the findings that a node shares, and presents those of others.
 
 use super::{Finding, FindingCode, Health, MemberReport, StatusReport};
 use crate::state::NodeState;
 
-/// So many findings travel in a record, the worst first.
+/// The maximum number of findings in a record. The worst come first.
 pub const SHARED_MAX: usize = 8;
 
 /// The findings of a report that its node sends. A node that joins or leaves is expected not to be ready.

@@ -1,4 +1,4 @@
-//! What a comparison needs of the world.
+//! A comparison's interface to the nodes.
 
 use super::ComparisonProgress;
 use crate::ids::NodeId;
@@ -21,7 +21,7 @@ pub struct Range {
     pub upto: Option<Key>,
 }
 
-/// What one node holds in a range.
+/// The count and hash of one node's rows in a range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Digest {
     /// How many rows.

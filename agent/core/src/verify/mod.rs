@@ -1,8 +1,8 @@
 //! Compares a table on all nodes while they serve writes.
 //!
-//! Ranges of the primary key are hashed where their rows are; a range that differs is narrowed
-//! down to rows. Rows on their way look like differences, so each suspect is looked at again after
-//! a fence has passed on every edge, and counts only when two such looks in a row saw the same.
+//! Ranges of the primary key are hashed where their rows are; a range that differs is narrowed down to rows. Rows in
+//! transit look like differences. So each candidate is read again after a fence has passed on every edge, and counts
+//! only if two consecutive readings agree.
 //!
 //! Must not know how a range is hashed, and must not write to any table.
 
@@ -54,10 +54,10 @@ pub const TABLES_AT_ONCE: usize = 24;
 /// How often a range is cut again before it is said to change too fast.
 const CUTS_MAX: u32 = 64;
 
-/// Suspects that are kept. With more the nodes differ in general, and nobody reads them all.
+/// The maximum number of candidate keys. With more the nodes differ in general, and nobody reads them all.
 pub const QUEUED_KEYS_MAX: usize = 10_000;
 
-/// How often suspects are looked at, each time behind a new fence.
+/// The number of times that candidates are read, each time after a new fence.
 const READINGS_MAX: u32 = 8;
 
 /// A row on each node, in the order of [`Tables::nodes`]; `None` where there is none.
@@ -66,13 +66,13 @@ pub type HashesByNode = Vec<Option<RowHash>>;
 /// A row that is not the same on all nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Difference {
-    /// Its primary key.
+    /// The primary key.
     pub key: Key,
-    /// What each node holds, in the order of [`Tables::nodes`].
+    /// The row on each node, in the order of [`Tables::nodes`].
     pub held: HashesByNode,
 }
 
-/// What came of one table.
+/// The result for one table.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct TableOutcome {
     /// Rows that were compared: of each range those of the node that has most.
@@ -106,7 +106,7 @@ pub fn rest_after(worked: Duration, waiting: f64) -> Duration {
 pub struct ComparisonProgress {
     /// Everything up to this key was compared; `None` at the table's beginning.
     pub after: Option<Key>,
-    /// Was everything compared? Suspects are still to be looked at again.
+    /// Was everything compared? The candidates still have to be read again.
     pub ended: bool,
     /// Rows that were compared: of each range those of the node that has most.
     pub rows: u64,
@@ -244,7 +244,7 @@ async fn narrow_range<H: Tables>(
     Ok(())
 }
 
-/// What is known of a range after it was hashed.
+/// The result of hashing a range.
 enum Examined {
     /// These rows differ.
     Keys(BTreeSet<Key>),
@@ -325,7 +325,7 @@ fn unequal_rows(all: Vec<BTreeMap<Key, RowHash>>) -> BTreeMap<Key, HashesByNode>
         .collect()
 }
 
-/// Tells differences from rows that were on their way.
+/// Separates differences from rows that were in transit.
 async fn confirm_differences<H: Tables>(
     host: &H,
     table: &str,

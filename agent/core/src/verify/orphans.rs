@@ -1,4 +1,4 @@
-//! Rows that refer to nothing, as a comparison tells of them. Replication checks no foreign key, so
+//! Orphans in a comparison's report: rows whose foreign key refers to nothing. Replication checks no foreign key, so
 //! nodes may well hold the same rows, and all lack what some of them refer to.
 //!
 //! Must not know how they are found.
@@ -16,20 +16,20 @@ pub struct Orphans {
     pub table: String,
     /// The table that lacks what they refer to.
     pub parent: String,
-    /// Their primary keys; a thousand at most.
+    /// The orphans' primary keys; a thousand at most.
     pub keys: BTreeSet<Key>,
 }
 
 /// Rows of one foreign key and node that are kept; with more nobody reads them all.
 const KEPT_MAX: usize = 1_000;
 
-/// Keys that are told of each foreign key.
+/// The maximum number of listed keys for each foreign key.
 const REPORTED_MAX: usize = 20;
 
 /// Where they were found: table, constraint, parent.
 type ForeignKeyName = (String, String, String);
 
-/// What was found on each node so far.
+/// The orphans found on each node so far.
 #[derive(Debug, Clone, Default)]
 pub struct OrphansFound {
     by_key: BTreeMap<ForeignKeyName, BTreeMap<usize, BTreeSet<Key>>>,
@@ -47,7 +47,7 @@ impl OrphansFound {
         }
     }
 
-    /// What has to be looked at again on the node at this place.
+    /// The keys to check again on the node at this index.
     #[must_use]
     pub fn keys_to_recheck(&self, index: usize) -> BTreeSet<Key> {
         let nodes = self.by_key.values();
@@ -61,7 +61,7 @@ impl OrphansFound {
         self.by_key.is_empty()
     }
 
-    /// What was found at both looks, a fence between them: what was on its way has arrived.
+    /// Keeps the orphans that both checks found. A fence between them has delivered the rows in transit.
     #[must_use]
     pub fn confirmed_by(mut self, again: &OrphansFound) -> OrphansFound {
         self.by_key.retain(|which, nodes| {

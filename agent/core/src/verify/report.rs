@@ -1,16 +1,16 @@
-//! What a comparison tells people and programs.
+//! The report of a comparison.
 
 use super::{OrphansReport, UncomparedReport};
 use serde::{Deserialize, Serialize};
 
-/// What is done about rows that differ.
+/// The treatment of rows that differ.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum RepairMode {
     /// Nothing.
     #[default]
     #[serde(alias = "None")]
     Off,
-    /// It is told what would be done.
+    /// The repairs are only reported.
     #[serde(alias = "Told")]
     DryRun,
     /// They are repaired.
@@ -18,24 +18,24 @@ pub enum RepairMode {
     On,
 }
 
-/// What an operator wants to be compared, and how.
+/// An operator's request for a comparison.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ComparisonRequest {
     /// Tables by name, with or without the schema; all replicated ones when none is named.
     pub tables: Vec<String>,
     /// Without rests between ranges.
     pub eager: bool,
-    /// What is done about rows that differ.
+    /// The treatment of rows that differ.
     #[serde(alias = "mending")]
     pub repair_mode: RepairMode,
     /// The name of the node whose rows are right, whatever the rule says.
     #[serde(default)]
     pub from: Option<String>,
-    /// Go on with the comparison that was broken off last, whatever else is wished.
+    /// Resume the last interrupted comparison, and ignore the other fields.
     pub resume: bool,
 }
 
-/// What comes out of a running comparison: progress, and one report at the end.
+/// A message from a running comparison: progress, and one report at the end.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum ComparisonUpdate {
@@ -43,13 +43,13 @@ pub enum ComparisonUpdate {
     Progress {
         /// The table that is being compared.
         table: String,
-        /// Its place among those that are compared, from 1.
+        /// The table's position among the compared ones, from 1.
         number: usize,
         /// How many are compared.
         tables: usize,
         /// Rows of it that have been compared.
         rows: u64,
-        /// Rows that differ, or are on their way.
+        /// Rows that differ, or are in transit.
         #[serde(rename = "suspects")]
         candidates: usize,
     },
@@ -70,13 +70,13 @@ pub struct ComparisonReport {
     pub tables: Vec<TableReport>,
     /// How long it took, milliseconds.
     pub took_ms: u64,
-    /// What the nodes' databases are made of; `None` in reports of agents that didn't compare it.
+    /// The comparison of the schemas; `None` in reports of agents that didn't compare it.
     #[serde(default)]
     pub structure: Option<StructureReport>,
     /// Rows that refer to nothing; `None` in reports of agents that didn't look for them.
     #[serde(default)]
     pub orphans: Option<OrphansReport>,
-    /// What was not compared because it isn't replicated; `None` where tables were named.
+    /// The objects that weren't compared because they aren't replicated; `None` where tables were named.
     #[serde(default)]
     pub uncompared: Option<UncomparedReport>,
     /// Is something left that a comparison which goes on from here would compare?
@@ -91,7 +91,7 @@ pub struct StructureReport {
     pub nodes: Vec<String>,
     /// Nodes whose structures were not compared, though their rows may have been, and why.
     pub left_out: Vec<String>,
-    /// What is not the same on all of them.
+    /// The schema objects that differ.
     pub different: Vec<DifferentObject>,
     /// How many more pieces differ.
     pub more: usize,
@@ -139,7 +139,7 @@ pub struct DifferentRow {
     /// A letter for each node, in the order of [`ComparisonReport::nodes`]: the same letter for the same
     /// row, `null` where there is none.
     pub held: Vec<Option<char>>,
-    /// Who is right about it, and why, where that was asked for; or why it can't be repaired.
+    /// The winning version and the reason, if requested; or why the row can't be repaired.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(rename = "ruling")]
     pub resolution: Option<String>,
@@ -178,7 +178,7 @@ impl ComparisonReport {
     }
 }
 
-/// Of a definition so much is told, characters.
+/// The maximum length of a reported definition, in characters.
 const EXCERPT_CHARS_MAX: usize = 500;
 
 /// So much of it before the place where definitions part.
@@ -191,7 +191,7 @@ impl StructureReport {
         self.left_out.is_empty() && self.different.is_empty()
     }
 
-    /// What came of a comparison of nodes with these names.
+    /// Builds the report of a comparison of nodes with these names.
     #[must_use]
     pub fn compared(
         outcome: super::StructureOutcome,
@@ -215,7 +215,7 @@ impl StructureReport {
     }
 }
 
-/// Definitions as they are told: of long ones the part in which they differ.
+/// Shortens long definitions to the part in which they differ.
 fn differing_excerpts(texts: Vec<String>) -> Vec<String> {
     let parting = |one: &String, other: &String| {
         let pairs = one.chars().zip(other.chars());
@@ -242,7 +242,7 @@ fn differing_excerpts(texts: Vec<String>) -> Vec<String> {
 }
 
 impl TableReport {
-    /// What was found in this table.
+    /// The result for this table.
     #[must_use]
     pub fn finding(&self) -> ComparisonResult {
         if self.different.iter().any(|row| !row.repaired) {

@@ -1,9 +1,8 @@
 //! Compares what the nodes' databases are made of: after a change on one node alone, another
 //! may lack an index, a column's default or a privilege.
 //!
-//! A change that is being made on one node after the other looks like a difference. So pieces that
-//! aren't the same everywhere are looked at again, and count when two such looks saw the same.
-//! Must not know what a piece is, nor how it is read.
+//! A change that is being made on one node after the other looks like a difference. So objects that differ are read
+//! again, and count only if two readings agree. Must not know what a piece is, nor how it is read.
 
 use super::{ComparisonFailure, HashesByNode, RowHash};
 use crate::ids::NodeId;
@@ -11,25 +10,25 @@ use futures_util::future::{join_all, try_join_all};
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 
-/// Pieces that are looked at again. With more the databases have nothing to do with one another.
+/// The maximum number of objects that are read again. With more the databases have nothing to do with one another.
 const QUEUED_KEYS_MAX: usize = 5_000;
 
 /// Pieces whose definitions are fetched and told.
 const REPORTED_MAX: usize = 500;
 
-/// Pieces that are looked at by one call.
+/// The number of objects that one call reads.
 const BATCH: usize = 1_000;
 
 /// Definitions that are fetched by one call: none is longer than [`CHARACTERS_MAX`].
 const TEXTS: usize = 50;
 
-/// Of a definition so much is fetched, characters: a function has its difference somewhere.
+/// The maximum length of a fetched definition, in characters. A function can differ anywhere.
 const CHARACTERS_MAX: u32 = 10_000;
 
-/// How often suspects are looked at, a rest before each.
+/// The number of times that candidates are read, with a pause before each.
 const READINGS_MAX: u32 = 6;
 
-/// What is told first: others are parts of it.
+/// The kinds that are reported first, because the others are their parts.
 const KINDS: [&str; 11] = [
     "role",
     "database",
@@ -44,7 +43,7 @@ const KINDS: [&str; 11] = [
     "index",
 ];
 
-/// What a piece is called. Ordered as the nodes list them.
+/// The name of a schema object. Ordered as the nodes list them.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ObjectName {
     /// index, column, privileges and so on.
@@ -73,7 +72,7 @@ pub type ObjectPage = (BTreeMap<ObjectName, RowHash>, bool);
 pub struct Definition {
     /// The hash of all of it.
     pub hash: RowHash,
-    /// Its beginning.
+    /// The beginning of the definition.
     pub text: String,
     /// "kind name" of what it is a part of.
     pub within: Vec<String>,
@@ -89,42 +88,42 @@ pub trait Structures: Sync {
         node: NodeId,
         after: Option<&ObjectName>,
     ) -> impl Future<Output = Result<ObjectPage, ComparisonFailure>> + Send;
-    /// These pieces, as far as they are there, with the first `characters` of their definitions.
+    /// Reads those of these objects that exist, with the first `characters` of their definitions.
     fn definitions(
         &self,
         node: NodeId,
         objects: &[ObjectName],
         characters: u32,
     ) -> impl Future<Output = Result<BTreeMap<ObjectName, Definition>, ComparisonFailure>> + Send;
-    /// Rests for a second: a schema change is on its way from node to node.
+    /// Pauses for a second, so that a schema change in transit can arrive.
     fn rest(&self) -> impl Future<Output = ()> + Send;
 }
 
 /// A piece that is not the same on all nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObjectDifference {
-    /// Which.
+    /// The object's name.
     pub object: ObjectName,
-    /// What each node has, in the order of [`StructureOutcome::nodes`].
+    /// The definition on each node, in the order of [`StructureOutcome::nodes`].
     pub held: HashesByNode,
     /// The beginnings of its definitions.
     pub texts: Vec<(RowHash, String)>,
 }
 
-/// What came of a comparison of structures.
+/// The result of a schema comparison.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct StructureOutcome {
-    /// Who was compared.
+    /// The compared nodes.
     pub nodes: Vec<NodeId>,
-    /// Who was not, and why; failures name the node.
+    /// The failures of the nodes that were left out.
     pub left_out: Vec<(NodeId, ComparisonFailure)>,
-    /// What differs, whole before part.
+    /// The differing objects, each before its parts.
     pub unlike: Vec<ObjectDifference>,
     /// How many more differ.
     pub more: usize,
 }
 
-/// Who failed, so that the others are compared without it.
+/// The node that failed, so that the others are compared without it.
 type Failed = (NodeId, ComparisonFailure);
 
 /// Compares the structures of all nodes. A node that can't answer is left out.
@@ -230,7 +229,7 @@ async fn read_page<H: Structures>(
 
 type Found = (ObjectName, HashesByNode, Vec<String>);
 
-/// What the nodes have of these pieces now: those that aren't the same everywhere.
+/// Reads these objects on all nodes, and returns those that differ.
 async fn read_differences<H: Structures>(
     host: &H,
     nodes: &[NodeId],
@@ -267,7 +266,7 @@ async fn read_everywhere<H: Structures>(
         .collect()
 }
 
-/// Tells differences from changes on their way.
+/// Separates differences from changes in transit.
 async fn confirm_differences<H: Structures>(
     host: &H,
     nodes: &[NodeId],
@@ -284,7 +283,7 @@ async fn confirm_differences<H: Structures>(
         let seen = read_differences(host, nodes, &open).await?;
         open.clear();
         for one in seen {
-            // What still changes at the last look differs all the same.
+            // An object that still changes at the last reading counts as different.
             if round == READINGS_MAX || before.get(&one.0) == Some(&one.1) {
                 settled.push(one);
             } else {

@@ -1,4 +1,4 @@
-//! What a comparison of all tables leaves out, because it isn't replicated.
+//! The objects that a comparison leaves out, because they aren't replicated.
 //!
 //! Must not know how it is found.
 
@@ -7,13 +7,13 @@ use crate::unreplicated::{Unreplicated, UnreplicatedKind};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Names of one kind that are told.
+/// The maximum number of listed names of one kind.
 const NAMES_MAX: usize = 20;
 
 /// All that was not compared.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct UncomparedReport {
-    /// What each node has for itself, by kind.
+    /// The unreplicated objects, by kind.
     pub found: Vec<Uncompared>,
     /// Tables that aren't replicated yet.
     pub waiting: Vec<TableWaiting>,
@@ -40,7 +40,7 @@ impl UncomparedReport {
         !held && self.waiting.is_empty() && self.left_out.is_empty()
     }
 
-    /// What the nodes have told, in their order.
+    /// Combines the nodes' lists, in their order.
     #[must_use]
     pub fn of(reported: Vec<Result<Vec<Unreplicated>, String>>) -> UncomparedReport {
         let none: Vec<Option<u64>> = reported

@@ -107,7 +107,7 @@ fn is_worker(process: &Waiter) -> bool {
     slots.any(|slot| slot.load(Relaxed) == process.pid)
 }
 
-/// Of two workers the younger transaction is retried, so a large one finishes. One without an ID has nothing to lose.
+/// The younger of two workers' transactions is retried, so a large one finishes. One without an ID has nothing to lose.
 fn is_younger(xid: u32, other: u32) -> bool {
     xid == 0 || other != 0 && xid.wrapping_sub(other).cast_signed() > 0
 }

@@ -13,7 +13,7 @@ use std::ffi::c_int;
 /// Two for each peer of the largest mesh: one within a transaction, and one outside.
 const ERRORS_MAX: usize = 128;
 
-/// Of a message, a detail or a name. Applications' values may make them long.
+/// The maximum size of a message, a detail or a name. Applications' values may make them long.
 const TEXT_BYTES_MAX: usize = 500;
 
 /// Enough for 50 nodes that have changed the schema.
@@ -29,7 +29,7 @@ struct Error {
     /// The database, the subscription, and whether a transaction has failed.
     source: (u32, u32, bool),
     at: pg_sys::TimestampTz,
-    /// That transaction's commit in the provider's WAL, and how often it has failed.
+    /// The failed transaction's commit in the provider's WAL, and how often it has failed.
     failed: (u64, Failures),
     is_queue_full: bool,
     length: usize,
@@ -45,7 +45,7 @@ unsafe impl PGRXSharedMemory for Errors {}
 // SAFETY: nothing else in the server has this name.
 static ERRORS: PgLwLock<Errors> = unsafe { PgLwLock::new(c"pgaa apply errors") };
 
-/// What this worker knows of its subscription's errors.
+/// The earlier errors of this worker's subscription.
 #[derive(Clone, Copy, Default)]
 struct FailureHistory {
     /// The subscription's origin. A relayed transaction has another one.

@@ -1,4 +1,4 @@
-//! What PostgreSQL's own apply worker does between two transactions, and pglogical's doesn't.
+//! The housekeeping that PostgreSQL's own apply worker does between two transactions, and pglogical's doesn't.
 
 use crate::mesh::flow::now_us;
 use crate::session::mesh_settings;

@@ -10,7 +10,7 @@ use std::ffi::{CString, c_int};
 
 const WAIT_MS_MAX: c_int = 3000;
 
-/// These take no lock themselves.
+/// Statements that take no lock themselves.
 const EXEMPT: [NodeTag; 3] = [
     NodeTag::T_CallStmt,
     NodeTag::T_DoStmt,

@@ -1,4 +1,4 @@
-//! What runs in apply workers. ARCHITECTURE.md follows a row through it.
+//! The code that runs in apply workers. ARCHITECTURE.md follows a row through it.
 //!
 //! The agent's sessions also call the writer, for changes that had to wait.
 

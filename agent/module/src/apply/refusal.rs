@@ -1,4 +1,5 @@
-//! What becomes of a change that this node can't write: it is recorded in full, queued for the row check, and relayed as it came.
+//! Handles a change that this node can't write: it is recorded in full, queued for the row check, and relayed as it
+//! came.
 
 use super::conflicts;
 use super::transaction::Change;

@@ -9,7 +9,7 @@ const OF_OTHER_SESSIONS: [&str; 3] = ["40", "55006", "57014"];
 /// A user's trigger can raise these codes itself, each time. After so many failures that counts as the row's fault.
 const RAISED_FAILURES_MAX: u32 = 3;
 
-/// So many deadlocks of one transaction are retried without a pause.
+/// The number of a transaction's deadlocks that are retried without a pause.
 const QUICK_RETRIES_MAX: u32 = 20;
 
 /// The same for faults: one for a row, one for a deferrable index, and one for a deferred trigger.
@@ -26,7 +26,7 @@ fn is_in(sqlstate: &str, classes: &[&str]) -> bool {
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Failures {
     pub total: u32,
-    /// Those that the transaction itself has caused.
+    /// The failures that the transaction itself has caused.
     faults: u32,
     /// The faults at its commit, where an error names no row.
     commit_faults: u32,

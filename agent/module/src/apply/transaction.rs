@@ -48,7 +48,7 @@ pub struct ApplyTransaction {
     pub committing: Option<u16>,
 }
 
-/// What the worker is doing, for the report of an error.
+/// The worker's current step, for error reports.
 #[derive(Clone)]
 pub struct Step {
     /// `INSERT`, `UPDATE`, `DELETE` or `COMMIT`.

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicI32, AtomicU32, AtomicU64, Ordering::Relaxed};
 /// More than the peers of the largest mesh.
 const SENDERS_MAX: usize = 64;
 
-/// So many kinds of transactions can have a weight of their own.
+/// The maximum number of transaction kinds with a weight of their own.
 pub const WEIGHTS_MAX: usize = 8;
 
 /// The log has so many of the latest commits, which is more than a busy node's permitted lag.
@@ -99,7 +99,7 @@ impl Flow {
         senders.filter(move |it| it.until_us.load(Relaxed) > now_us)
     }
 
-    /// Of those, the one with the lowest.
+    /// The limiting sender with the lowest rate.
     pub fn slowest_sender(&self, now_us: u64) -> Option<&Sender> {
         self.limiting_senders(now_us)
             .min_by_key(|it| it.rate.load(Relaxed))

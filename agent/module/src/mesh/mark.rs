@@ -28,7 +28,7 @@ pub struct Authorship {
     pub xid: u32,
 }
 
-/// What the author of a transaction says of it.
+/// The metadata that a transaction's author sends with it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Provenance {
     pub authorship: Authorship,

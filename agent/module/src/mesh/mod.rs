@@ -1,4 +1,5 @@
-//! What all processes know of the mesh: their own part in it, the schema `pgaa`, positions, and the formats that they exchange.
+//! The mesh's state that all processes share: their own part in it, the schema `pgaa`, positions, and the formats that
+//! they exchange.
 
 pub mod anomalies;
 pub mod catalog_changes;

@@ -1,4 +1,4 @@
-//! Which node each replication origin stands for.
+//! Maps replication origins to nodes.
 
 use super::mark::Node;
 use super::own_function::find_own_function;

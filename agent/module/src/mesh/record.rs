@@ -11,7 +11,7 @@ pub struct CommitRecord {
     pub xid: u32,
     pub start: u64,
     pub end: u64,
-    /// Its end and time at its author, if it was applied.
+    /// The commit's end and time on its author, if it was replicated.
     pub origin_end: u64,
     pub origin_at: i64,
     /// Has its session set `synchronous_commit = remote_apply`?

@@ -5,11 +5,11 @@
 pub struct Commit {
     /// Microseconds since 2000, by the clock of its node.
     pub at: i64,
-    /// Its replication origin on this node; 0 for a local transaction.
+    /// The replication origin on this node; 0 for a local transaction.
     pub origin: u16,
 }
 
-/// What is known of the commit that wrote the local row.
+/// The commit that wrote the local row, as far as it is known.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Age {
     Exact(Commit),
@@ -26,7 +26,7 @@ pub enum Action {
     Delete,
 }
 
-/// What happens to the change.
+/// The resolution of a conflict.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Verdict {
     pub applies: bool,

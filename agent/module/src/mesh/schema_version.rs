@@ -1,4 +1,4 @@
-//! Which schema changes a snapshot sees: see `docs/design/late-rows.md`.
+//! The schema changes that a snapshot sees: see `docs/design/late-rows.md`.
 
 use super::worker;
 use crate::pg::{self, OpenRelation, Relation, Row, Scan};

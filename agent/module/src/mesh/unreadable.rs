@@ -20,7 +20,7 @@ pub struct DecodedChange {
     pub change: *mut ReorderBufferChange,
 }
 
-/// That callback.
+/// The output plug-in's change callback.
 pub type WriteChange = unsafe extern "C-unwind" fn(
     *mut LogicalDecodingContext,
     *mut ReorderBufferTXN,

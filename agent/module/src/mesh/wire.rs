@@ -172,7 +172,7 @@ pub fn position_of(message: &[u8]) -> u64 {
     number_at(message, 1)
 }
 
-/// What a message has to do with the table of this number.
+/// A message's relation to the table with this number.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Subject {
     Description(u32),
@@ -264,7 +264,7 @@ impl Running {
     }
 }
 
-/// What a provider's commits wait for. pglogical ignores this kind of message.
+/// The confirmation that a provider's commits wait for. pglogical ignores this kind of message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Demand {
     Nothing,

@@ -1,4 +1,4 @@
-//! Registers callbacks for the life of the process. Of each kind, the last one registered runs first.
+//! Registers callbacks that last until the process exits. Of each kind, the last one registered runs first.
 
 use pgrx::pg_guard;
 use pgrx::pg_sys::{self, ResourceReleasePhase, SubTransactionId, SubXactEvent, XactEvent};

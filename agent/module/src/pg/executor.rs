@@ -104,7 +104,7 @@ impl<'a> Executor<'a> {
         }
     }
 
-    /// Its own copy of the table's triggers.
+    /// The own copy of the table's triggers.
     pub fn triggers(&mut self) -> Option<&mut pg_sys::TriggerDesc> {
         // SAFETY: the pointer is null or valid.
         unsafe { (*self.target).ri_TrigDesc.as_mut() }

@@ -92,7 +92,7 @@ pub fn compute_value(row: Row, column: i16) -> Option<Datum> {
     }
 }
 
-/// What the executor takes for a compiled expression.
+/// A stand-in for a compiled expression.
 #[repr(C)]
 struct Substitute<'a> {
     expression: ExprState,

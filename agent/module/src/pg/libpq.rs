@@ -57,7 +57,7 @@ fn find_symbol(name: &CStr) -> Handle {
 /// `PGRES_COPY_BOTH`
 const COPY_BOTH: c_int = 8;
 
-/// Its errors are libpq's messages.
+/// A libpq connection. Its errors are libpq's messages.
 pub struct Connection(Handle);
 
 impl Connection {

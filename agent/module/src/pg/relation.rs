@@ -29,7 +29,7 @@ impl Relation {
         unsafe { (*self.as_ptr()).rd_id }
     }
 
-    /// Its row of `pg_class`. A catalog lookup may update it in place.
+    /// The row of `pg_class`. A catalog lookup may update it in place.
     pub fn class(&self) -> &pg_sys::FormData_pg_class {
         // SAFETY: the relation is open.
         unsafe { &*(*self.as_ptr()).rd_rel }
@@ -102,7 +102,7 @@ impl Relation {
         unsafe { (*self.descriptor()).natts as usize }
     }
 
-    /// Its `CHECK` constraints.
+    /// The `CHECK` constraints.
     pub fn checks(&self) -> &[pg_sys::ConstrCheck] {
         // SAFETY: the open relation keeps its descriptor, whose array has this length.
         unsafe {
@@ -165,7 +165,7 @@ impl Relation {
         unsafe { pg_sys::RelationGetNumberOfBlocksInFork(self.as_ptr(), fork) }
     }
 
-    /// Its row of `pg_index`. Raises an error unless it is an index.
+    /// The row of `pg_index`. Raises an error unless it is an index.
     pub fn index(&self) -> &pg_sys::FormData_pg_index {
         // SAFETY: the relation is open.
         let form = unsafe { (*self.as_ptr()).rd_index.as_ref() };

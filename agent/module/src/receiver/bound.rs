@@ -27,7 +27,7 @@ pub fn install() {
     );
 }
 
-/// What limits a spool of some size.
+/// The limit that applies to a spool of some size.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Room {
     #[default]

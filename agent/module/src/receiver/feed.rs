@@ -8,7 +8,7 @@ use std::os::unix::net::UnixStream;
 /// About what the socket holds.
 const OUTPUT_BYTES: usize = 128 << 10;
 
-/// What a worker has said.
+/// A request of the apply worker.
 pub enum Request {
     Start(Vec<u8>),
     Feedback {

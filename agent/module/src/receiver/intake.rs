@@ -23,7 +23,7 @@ pub struct Intake {
     relayed: Causes,
     /// The caller takes no further message until this node has these.
     pub unmet: Vec<(Node, u64)>,
-    /// Those of the transactions up to `reached`, since the caller last took them.
+    /// The dependencies of the transactions up to `reached`, since the caller last took them.
     pub causes: Causes,
     /// Nothing beyond this is confirmed: a provider that was rolled back would use those positions again.
     pub reached: u64,
@@ -109,7 +109,7 @@ impl Intake {
         Some(())
     }
 
-    /// What the transactions without a commit take on disk.
+    /// The disk space of the uncommitted transactions.
     pub fn uncommitted_bytes(&self) -> u64 {
         self.running
             .values()

@@ -46,7 +46,7 @@ pub struct Receiver {
     is_first_start: bool,
     /// When the process ends unless the stream has a worker.
     deadline: u64,
-    /// What is applied and on disk.
+    /// The position that is applied and on disk.
     flushed: u64,
     room: Room,
     unread_bytes: u64,

@@ -108,7 +108,7 @@ impl Upstream {
         })
     }
 
-    /// What to wait for before the next [`Upstream::read`], and whether that is due at once.
+    /// The event to wait for before the next [`Upstream::read`], and whether that is due at once.
     pub fn interest(&self, has_room: bool) -> Option<(Interest, bool)> {
         let event = match self.phase {
             Phase::Connecting(event, _) => event,

@@ -1,4 +1,4 @@
-//! What a process remembers about tables, until their definition changes.
+//! A per-process cache of table metadata, invalidated when a definition changes.
 
 use super::Column;
 use super::merge::Rules;
@@ -23,7 +23,7 @@ thread_local! {
     pub static COLUMNS: Cache<Rc<[Column]>> = RefCell::default();
     pub static UNIQUE_INDEXES: Cache<Rc<[UniqueIndex]>> = RefCell::default();
     pub static REFERENCES: Cache<Rc<[Reference]>> = RefCell::default();
-    /// Those of our own tables whose triggers were checked.
+    /// The tables of our own whose triggers were checked.
     pub static CHECKED: Cache<()> = RefCell::default();
     /// Only of the current transaction.
     static HISTORIES: RefCell<HashMap<pg_sys::Oid, History>> = RefCell::default();

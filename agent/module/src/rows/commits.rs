@@ -44,7 +44,8 @@ pub fn last_with_xmin(row: Row) -> Option<Commit> {
     commit_of(row.raw_xmin())
 }
 
-/// That commit, if the whole table was frozen after it. For a recent one, this explains a frozen row far better than a reused ID does.
+/// The row's commit, if the whole table was frozen after it. For a recent one, this explains a frozen row far better
+/// than a reused ID does.
 pub fn before_freeze(row: Row) -> Option<Commit> {
     let frozen_until = u32::from(row.table().class().relfrozenxid);
     last_with_xmin(row).filter(|_| frozen_until.wrapping_sub(row.raw_xmin()).cast_signed() > 0)

@@ -1,4 +1,4 @@
-//! What the catalog says about `@merge(rows)`, and the keys that merged rows have given up: see `docs/design/merge.md`.
+//! The catalog's data on `@merge(rows)`, and the former keys of merged rows: see `docs/design/merge.md`.
 
 use super::cache::{REFERENCES, get_or_load};
 use crate::mesh::own_function::{call_with, find_own_function};
@@ -16,7 +16,7 @@ unsafe extern "C" {
 
 /// Columns of a table that hold the key of a table with the mark.
 pub struct Reference {
-    /// That table, or the one that it is a partition of.
+    /// The referenced table, or the one that it is a partition of.
     pub root: Oid,
     /// The tables that store its rows.
     pub leaves: Vec<Oid>,

@@ -99,7 +99,7 @@ impl History {
         Some(entry.1)
     }
 
-    /// Of a table with too many rows it takes those from `next` on: statements mostly change rows in their order.
+    /// Hashes the rows. In a large table it starts at `next`: statements mostly change rows in their order.
     fn hash_rows(&mut self, table: &Table, values: &Values<'_>, next: TupleId) {
         self.hashes.clear();
         let read = |from: TupleId| {

@@ -83,7 +83,7 @@ impl<'t> Table<'t> {
         self.columns().filter(|column| !self.is_derived(column))
     }
 
-    /// Those of its base columns.
+    /// The values of a row's base columns.
     pub fn values(&self, row: Row) -> Values<'_> {
         self.base_columns()
             .map(|column| (column, row.datum(column.number)))

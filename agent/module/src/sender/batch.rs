@@ -10,7 +10,7 @@ use std::ffi::{c_char, c_int};
 /// libpq reads a TLS record into a buffer with at least 8 kB free. pglogical would not notice the rest of a longer one.
 const BATCH_BYTES: usize = 8000;
 
-/// Of a `CopyData` message.
+/// The header size of a `CopyData` message.
 const HEADER_BYTES: usize = 5;
 
 /// `PQcommMethods` of `libpq/libpq.h`.
@@ -32,7 +32,7 @@ unsafe extern "C" {
 static mut SOCKET: *const Methods = std::ptr::null();
 
 thread_local! {
-    /// What waits in the send buffer for the rest of its transaction.
+    /// The bytes in the send buffer that wait for the rest of their transaction.
     static HELD_BYTES: Cell<usize> = const { Cell::new(0) };
     static HOLDS_COMMITS: Cell<bool> = const { Cell::new(false) };
     static IS_STREAMING: Cell<bool> = const { Cell::new(false) };

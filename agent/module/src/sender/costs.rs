@@ -17,7 +17,7 @@ const PRIOR_TIME: f64 = 0.05;
 /// Further kinds count as one.
 const KINDS_MAX: usize = 1024;
 
-/// So many commits of the backlog are known.
+/// The maximum number of tracked commits in the backlog.
 const UPCOMING_MAX: usize = 1 << 16;
 
 /// A kind that costs less than this part of the average isn't the cause of the lag, and is never delayed.
@@ -40,12 +40,12 @@ struct Usage {
     work: f64,
 }
 
-/// What a unit of work costs.
+/// The cost of a unit of work.
 #[derive(Debug)]
 pub struct Weights {
     /// The work per second at which the subscriber will apply its backlog. The weights are relative to that.
     pub rate: f64,
-    /// Those that take the most time come first.
+    /// The kinds of transactions, the most expensive first.
     pub kinds: Vec<(Kind, f64)>,
     pub others: f64,
 }

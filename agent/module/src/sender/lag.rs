@@ -37,7 +37,7 @@ pub struct Limit {
     pub lag: f64,
 }
 
-/// What a sender knows of its subscriber.
+/// A sender's estimate of its subscriber's progress.
 #[derive(Default)]
 pub struct Follower {
     /// From the last one that it has confirmed.

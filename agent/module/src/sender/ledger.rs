@@ -1,5 +1,4 @@
-//! What a sender has learned from the WAL of the other nodes' commits, and the marks that follow. Knows nothing of
-//! PostgreSQL.
+//! The other nodes' commits that a sender has read in the WAL, and the resulting marks. Knows nothing of PostgreSQL.
 
 use crate::mesh::mark::{Authorship, Mark, Node, Provenance, Receipt, Relayed};
 use crate::mesh::record::CommitRecord;

@@ -11,7 +11,7 @@ use pgrx::{pg_guard, pg_sys};
 use std::cell::{Cell, RefCell};
 use std::ffi::c_char;
 
-/// What is known of the stream.
+/// The stream's state.
 #[derive(Default)]
 pub struct Stream {
     pub ledger: Ledger,
@@ -19,10 +19,10 @@ pub struct Stream {
     pub commit: Option<CommitRecord>,
     /// Has it got its mark?
     pub is_sent: bool,
-    /// Its `BEGIN`, until the next message shows whether it has rows.
+    /// The `BEGIN`, until the next message shows whether it has rows.
     begin: Option<Vec<u8>>,
     knows_mark_table: bool,
-    /// What the subscriber was told last.
+    /// The demand that was last sent to the subscriber.
     demand: Option<Demand>,
 }
 

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 /// A tablespace and a file in it.
 type File = (u32, u32);
 
-/// What the WAL says of a sequence since its position was sent.
+/// A sequence's WAL records since its position was sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Logged {
     /// The lowest value that counted as given.

@@ -8,7 +8,7 @@ use pgrx::pg_sys::{self, LogicalDecodingContext};
 use std::cell::{Cell, RefCell};
 
 thread_local! {
-    /// What distinguishes the historic snapshot that was read last.
+    /// The identity of the historic snapshot that was read last.
     static READ_WITH: Cell<[u32; 5]> = const { Cell::new([0; 5]) };
     static SENT: RefCell<String> = const { RefCell::new(String::new()) };
 }

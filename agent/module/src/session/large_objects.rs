@@ -30,7 +30,7 @@ const WRITE: u8 = b'w';
 thread_local! {
     /// By descriptor. PostgreSQL refuses one that is closed, so its entry can stay.
     static OPENED: RefCell<BTreeMap<i32, Datum>> = const { RefCell::new(BTreeMap::new()) };
-    /// Those whose owner the running statement has changed.
+    /// The objects whose owner the running statement has changed.
     static ALTERED: RefCell<BTreeSet<u32>> = const { RefCell::new(BTreeSet::new()) };
 }
 

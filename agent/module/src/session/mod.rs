@@ -1,4 +1,5 @@
-//! What runs in any session: the capture of schema changes, the home's fence, copies, and the confinement of users' code.
+//! The code that runs in any session: the capture of schema changes, the home's fence, copies, and the confinement of
+//! users' code.
 
 pub mod analyze;
 pub mod builtins;

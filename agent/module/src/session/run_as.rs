@@ -8,7 +8,7 @@ use pgrx::{pg_guard, pg_sys};
 use std::ffi::CStr;
 use std::ptr::copy_nonoverlapping;
 
-/// Those of `pgaa.execute_text`, which follow the role.
+/// The arguments of `pgaa.execute_text`, which follow the role.
 const ARGUMENTS: [pg_sys::Oid; 5] = [
     pg_sys::TEXTOID,
     pg_sys::TEXTOID,

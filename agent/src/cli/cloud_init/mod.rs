@@ -19,7 +19,7 @@ use args::RenderBackupArgs;
 use std::io::Write;
 use toml_edit::{Array, DocumentMut};
 
-/// What we ship, and what `make boot-test` boots machines with: for an image that has the package,
+/// The shipped templates, which `make boot-test` boots: for an image that has the package,
 const BAKED: &str = include_str!("../../../../cloud-init/user-data");
 
 /// for one that has not,
@@ -28,10 +28,10 @@ const INSTALL: &str = include_str!("../../../../cloud-init/user-data-install");
 /// and for machines that are handed the token by themselves.
 const CREDENTIAL: &str = include_str!("../../../../cloud-init/user-data-credential");
 
-/// What stands in a template for the package, and for its hash.
+/// The placeholders for the package and its hash.
 const NO_PACKAGE: [&str; 2] = ["https://example.org/pgaa-agent.deb", "REPLACE-SHA256"];
 
-/// What stands in the template for the join token.
+/// The placeholder for the join token.
 const NO_TOKEN: &str = "pgaa1.REPLACE-ID.REPLACE-SECRET";
 
 /// How far the configuration is indented in the template, below `content: |`.

@@ -51,7 +51,7 @@ pub fn write_status(page: &mut Page, backup: &BackupReport, report: &StatusRepor
         let text = format!("{}, {}", kind.label(), words::format_time(*at, &page.zone));
         page.paragraph("  next      ", Tint::Plain, &text);
     }
-    // What isn't read is not known: that says "unread".
+    // An unread repository is unknown, and shows as "unread".
     if backup.unread.is_none() || !backup.windows.is_empty() {
         let restorable = Restorable {
             windows: backup.windows.clone(),

@@ -1,4 +1,4 @@
-//! What was lost since some time.
+//! Renders the rows that were lost since some time.
 
 use super::{Align, Page, Table, Tint};
 use pgaa_core::restore::lost::{LostReport, LostRow, LostTable};
@@ -108,7 +108,7 @@ fn in_words(row: &LostRow) -> (&'static str, Tint, String) {
     ("changed", Tint::Odd, changes.join(", ") + &when)
 }
 
-/// What can be done about it.
+/// Writes the remedies.
 pub fn write_advice(page: &mut Page) {
     page.gap();
     page.paragraph(

@@ -55,7 +55,7 @@ fn row_cells(one: &OrphanRows) -> Vec<(String, Tint)> {
         .collect()
 }
 
-/// What helps.
+/// Writes the remedies.
 pub fn write_advice(page: &mut Page, report: &OrphansReport) {
     if report.found.is_empty() {
         return;

@@ -16,14 +16,14 @@ pub struct Page {
     pub zone: TimeZone,
 }
 
-/// What a piece of text means; the colours follow from it.
+/// The meaning of a text, which determines its colour.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Tint {
     /// Nothing special.
     Plain,
     /// As it should be.
     Good,
-    /// Needs a look.
+    /// Needs attention.
     Odd,
     /// Needs somebody.
     Bad,
@@ -64,7 +64,7 @@ impl Page {
         self.columns
     }
 
-    /// What has been written.
+    /// Returns the page's text.
     #[must_use]
     pub fn into_text(self) -> String {
         self.text

@@ -54,7 +54,7 @@ fn signed_ms(ms: u64) -> i64 {
     i64::try_from(ms).unwrap_or(i64::MAX)
 }
 
-/// What is remembered, in a line or two.
+/// Writes the stored results, in a line or two.
 pub fn write_history(page: &mut Page, proofs: &Proofs) {
     if let Some(proof) = &proofs.held {
         let text = format!(

@@ -311,7 +311,7 @@ fn write_edges(page: &mut Page, report: &StatusReport) {
     }
 }
 
-/// What the matrix shows.
+/// Writes the matrix's legend.
 pub fn write_legend(page: &mut Page) {
     let text = "time from a commit on the node above to its arrival at the node on the left";
     let text = page.tinted(Tint::Faint, text);
@@ -347,7 +347,7 @@ fn write_tables(page: &mut Page, report: &StatusReport) {
     }
 }
 
-/// What the row check does, when it does something.
+/// Writes the row check's activity, if any.
 fn write_row_check(page: &mut Page, report: &StatusReport) {
     let rows = &report.rows;
     let comparing = report.members.iter().find(|member| member.compares_lost);
@@ -438,7 +438,7 @@ fn write_causes(page: &mut Page, causes: &[Cause<'_>]) {
     }
 }
 
-/// Their codes, each once: "not_ready, edge_down, edge_down on db2".
+/// Lists the consequences' codes, each once: "not_ready, edge_down, edge_down on db2".
 fn list_consequences(cause: &Cause<'_>) -> String {
     let mut names: Vec<String> = Vec::new();
     for finding in &cause.consequences {

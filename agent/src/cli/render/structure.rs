@@ -64,7 +64,7 @@ fn write_definitions(page: &mut Page, object: &DifferentObject) {
     }
 }
 
-/// What makes the structures equal again.
+/// Writes how to make the schemas equal again.
 pub fn write_advice(page: &mut Page, report: &StructureReport) {
     if report.different.is_empty() {
         return;

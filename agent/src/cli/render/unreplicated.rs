@@ -1,4 +1,4 @@
-//! What isn't replicated, and so never compared.
+//! Renders the objects that aren't replicated, and so never compared.
 
 use super::{Page, Tint};
 use pgaa_core::unreplicated::{Unreplicated, UnreplicatedKind, abbreviate_names};

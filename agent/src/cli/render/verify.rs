@@ -151,7 +151,7 @@ fn write_details(page: &mut Page, report: &ComparisonReport, table: &TableReport
     }
 }
 
-/// What repairs them, and how to see beforehand what that does.
+/// Writes the commands that repair the rows, and that preview the repair.
 fn write_advice(page: &mut Page, reported: bool) {
     page.gap();
     let (text, command) = match reported {

@@ -151,7 +151,7 @@ fn make_for(owner: &Owner, directory: &Path) -> anyhow::Result<()> {
         }
         return Ok(());
     }
-    // Whom it belongs to can make it itself, and will.
+    // The directory's owner creates it.
     let able = owner.run_as(|| {
         std::fs::create_dir(directory)
             .and_then(|()| std::fs::remove_dir(directory))

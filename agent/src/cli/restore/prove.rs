@@ -10,8 +10,7 @@ use crate::restore::{proof, scratch_root};
 use anyhow::Context;
 use std::path::PathBuf;
 
-/// Proves this node's backups: 0 when they hold, 1 when they could not be looked at, 2 when they
-/// don't.
+/// Verifies this node's backups. The exit code is 0 if they pass, 1 if they can't be checked, and 2 if they fail.
 pub async fn verify_backups(
     settings: &Settings,
     scratch: Option<PathBuf>,
@@ -19,7 +18,7 @@ pub async fn verify_backups(
 ) -> Result<Exit, CommandFailure> {
     let above = scratch.unwrap_or_else(|| scratch_root(settings));
     let mut reported = print_progress;
-    // What is begun before an interruption is removed by the next.
+    // The next run removes what an interruption leaves.
     let proof = tokio::select! {
         proof = proof::prove_backups(settings, &above, &mut reported) => proof?,
         _ = tokio::signal::ctrl_c() => {

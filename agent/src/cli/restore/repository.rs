@@ -12,7 +12,7 @@ use crate::restore::{mesh_in_words, own_mesh, program_of};
 use anyhow::{Context, bail};
 use pgaa_core::backup::meshes::{MeshRelation, Meshes};
 
-/// What an agent would answer.
+/// Lists the backups as an agent would.
 pub async fn list_without_agent(global: &Global) -> Result<ActOutcome, CommandFailure> {
     let settings = session::load_config(global)?.settings;
     become_owner(&settings, None)?;

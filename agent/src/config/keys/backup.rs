@@ -2,7 +2,7 @@
 
 use super::{ConfigKey, Default, KeyKind, define_key};
 
-/// What repositories can be; the words are pgBackRest's.
+/// The repository types, in pgBackRest's words.
 pub const REPOSITORIES: &[&str] = &["off", "posix", "s3", "azure", "gcs", "sftp"];
 
 const KEY_TYPES: &[&str] = &["shared", "auto", "web-id", "sas", "service", "token"];

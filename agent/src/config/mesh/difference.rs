@@ -1,4 +1,4 @@
-//! What a new version of the mesh's settings changes, as lines that begin with `-` and `+`.
+//! The difference between two versions of the mesh's settings, as lines that begin with `-` and `+`.
 
 use crate::config::fragment::parameter_name;
 use crate::config::sources::Merged;

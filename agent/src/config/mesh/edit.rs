@@ -1,4 +1,4 @@
-//! What an operator types, as changes to the mesh's settings.
+//! Parses an operator's input into changes of the mesh's settings.
 
 use crate::config::fragment::{self, SettingValue, find_key, parameter_name};
 use crate::config::keys::{self, ConfigKey, KeyKind, PARAMETERS};
@@ -42,7 +42,7 @@ pub fn parse_name(typed: &str) -> Result<String, String> {
     }
 }
 
-/// What is no key of the agent is one of PostgreSQL's parameters.
+/// A name that is no key of the agent is one of PostgreSQL's parameters.
 fn full_name(typed: &str) -> Result<String, String> {
     let name = typed.trim().to_ascii_lowercase();
     if let Some(key) = find_key(&name) {
@@ -234,7 +234,7 @@ pub fn editable_document(mesh: &MeshConfig) -> String {
     text
 }
 
-/// What `edited`, the file at `path`, changes in the [`editable_document`] `original`.
+/// The changes that `edited`, the file at `path`, makes to the [`editable_document`] `original`.
 pub fn edits_of_document(
     path: &Path,
     original: &str,

@@ -1,4 +1,4 @@
-//! Which settings of `config set` a restored mesh keeps: see `docs/backup.md`.
+//! The settings of `config set` that a restored mesh keeps: see `docs/backup.md`.
 
 use super::public_value;
 use crate::config::Loaded;
@@ -17,7 +17,7 @@ const REPOSITORY_KEYS: [&str; 9] = [
     "backup.uri_style",
 ];
 
-/// What the database stores for a restore.
+/// The settings that the database stores for a restore.
 #[must_use]
 pub fn for_restore(mesh: &MeshConfig) -> MeshConfig {
     let mut values = mesh.values.clone();

@@ -98,7 +98,7 @@ pub enum Repository {
         host: String,
         /// The account there.
         user: String,
-        /// Which key the server has.
+        /// The file with the server's host key.
         known_hosts: Option<PathBuf>,
     },
 }

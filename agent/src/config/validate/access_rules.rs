@@ -105,7 +105,7 @@ fn split_fields(rule: &str) -> Result<Vec<&str>, String> {
         .collect())
 }
 
-/// What is outside double quotes.
+/// The text outside double quotes.
 fn unquoted_part(text: &str) -> String {
     text.split('"').step_by(2).collect()
 }

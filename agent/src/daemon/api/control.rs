@@ -380,7 +380,7 @@ fn sequence_rows(fixes: &[SequenceFix]) -> Value {
     fixes.iter().map(row).collect()
 }
 
-/// Shuts the gate, notes the heartbeat that closes the stream, and lets the plan do the rest.
+/// Blocks client connections, notes the heartbeat that closes the stream, and lets the plan do the rest.
 async fn begin_leave(node: &Arc<DaemonContext>, force: bool) -> anyhow::Result<ActOutcome> {
     match node.cluster.lifecycle().stage {
         Stage::Ready | Stage::Leaving => {}
@@ -535,8 +535,8 @@ async fn begin_rejoin(node: &DaemonContext, named: &str) -> anyhow::Result<ActOu
     )))
 }
 
-/// Why a node keeps what it holds: only one that is set apart gives it up, when it is named; any
-/// other has a way that loses nothing.
+/// The reason why a node must keep its data. Only a quarantined node discards it, and only if the operator has named
+/// it.
 fn reason_to_keep_data(
     lifecycle: &Lifecycle,
     in_cluster: bool,

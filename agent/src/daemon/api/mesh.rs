@@ -155,7 +155,7 @@ impl MeshHost for MeshService {
 
     async fn authority(&self, from: NodeId) -> Result<AuthorityAnswer, Refusal> {
         let roster = self.roster()?;
-        // Whom the decree names has proven the token to the founder and is about to be ready.
+        // A node that the decree names has proven the token to the founder and is about to be ready.
         let founding = roster.everyone().contains(&from) && roster.decree.member(from).is_some();
         let ready = roster
             .record(from)

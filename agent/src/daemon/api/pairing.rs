@@ -40,7 +40,7 @@ impl PairingHost for PairingService {
         let mut machine = node.for_cluster.formation.founding();
         machine.set_me(hello);
         let (response, persist) = machine.answer_request(now, from, &request);
-        // What was promised must be on disk before the promise leaves.
+        // A promise must be on disk before it is sent.
         if persist {
             if let Err(error) = node.store.set_founding(machine.durable()) {
                 log::error!("a vote could not be stored, so this node doesn't vote: {error}");

@@ -1,4 +1,4 @@
-//! What the server does with its WAL: archives it, lets it go, and what is said when it can't.
+//! Switches the server between archiving and discarding its WAL, and reports failures.
 
 use super::BackupKeeper;
 use crate::backup::PgBackRest;
@@ -19,13 +19,13 @@ use pgaa_core::time::{Mono, Now, Wall};
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Between two looks at the archiver while this node archives: WAL fills a disk within minutes.
+/// The interval at which the archiver is polled while this node archives: WAL fills a disk within minutes.
 const POLL_ARCHIVING: Duration = Duration::from_secs(2);
 
-/// Between two looks otherwise.
+/// The interval while it doesn't archive.
 const POLL_PERIOD: Duration = Duration::from_secs(15);
 
-/// Between two times that the server is told once more what its command is.
+/// The interval at which `archive_command` is set again.
 const REPEAT: Duration = Duration::from_secs(30);
 
 /// By how much the moment up to which can be restored may be behind on disk, milliseconds.
@@ -34,7 +34,7 @@ const KEEP_UNTIL_MS: i64 = 10_000;
 /// How long a command that hangs may take to end itself.
 const TERM_MAX: Duration = Duration::from_secs(6);
 
-/// One look at the archiver.
+/// One observation of the archiver.
 #[derive(Debug)]
 pub(super) struct ArchiverObservation {
     pub at: Mono,
@@ -122,8 +122,7 @@ impl BackupKeeper {
         self.pace.window_due.take_if(|due| now >= *due).is_some()
     }
 
-    /// The server is told to let its WAL go, and waits for a command of before: one that hangs would
-    /// have WAL pile up beyond what may wait.
+    /// Ends a hanging archive command after the switch to discarding. Otherwise WAL would accumulate beyond its limit.
     async fn end_hanging_command(&mut self, facts: &ArchiverFacts, now: Now) {
         let Some(own) = self.own.as_ref().filter(|_| facts.let_go_in_vain()) else {
             self.ending_since = None;
@@ -154,7 +153,7 @@ impl BackupKeeper {
         until.filter(|until| *until >= since)
     }
 
-    /// Writes that down now and then, for an agent that is started anew.
+    /// Stores that moment periodically, so that it survives a restart of the agent.
     fn keep_until(&mut self) {
         let (before, until) = (self.held.archiving.until, self.archived_until());
         let later =
@@ -168,7 +167,7 @@ impl BackupKeeper {
         }
     }
 
-    /// What the last look has found, where it has found something.
+    /// The facts of the last observation, if it has succeeded.
     pub(super) fn facts(&self) -> Option<&ArchiverFacts> {
         self.observation.as_ref()?.facts.as_ref().ok()
     }
@@ -211,7 +210,7 @@ impl BackupKeeper {
                 let next = archiving.after_start(now.wall, self.archived_before(&own));
                 self.switch_archiving(Some(&own), next).await;
             }
-            // Somebody's own file may say otherwise, and say it again.
+            // An operator's file may override it, also repeatedly.
             ArchivingStep::Repeat if self.repeated_lately(now) => return,
             ArchivingStep::Repeat => {
                 self.pace.repeated_at = Some(now.mono);
@@ -229,7 +228,7 @@ impl BackupKeeper {
                 let next = archiving.given_up(until);
                 if self.switch_archiving(None, next).await {
                     self.pace.prepared = false;
-                    // At once: the next look may be the first after it.
+                    // Do it at once: the next observation may be the first after it.
                     if let Some(Ok(facts)) =
                         self.observation.take().map(|observation| observation.facts)
                     {
@@ -243,7 +242,7 @@ impl BackupKeeper {
                 }
             }
         }
-        // What the server does now has to be seen anew.
+        // The last observation is outdated now.
         self.observation = None;
     }
 

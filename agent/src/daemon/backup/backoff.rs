@@ -10,7 +10,7 @@ use std::time::Duration;
 const AGAIN_MIN: Duration = Duration::from_secs(10);
 pub(super) const AGAIN_MAX: Duration = Duration::from_secs(600);
 
-/// What is known of all kinds of jobs.
+/// The backoff of each kind of job.
 #[derive(Debug, Default)]
 pub(super) struct Backoff {
     /// Is the stanza there?
@@ -99,7 +99,7 @@ impl Backoff {
         self.push.succeeded && self.push.problem.is_none()
     }
 
-    /// An operator wants a backup. It may be that the stanza is gone: then it is made anew.
+    /// An operator wants a backup. If the stanza is gone, it is recreated.
     pub fn request_backup(&mut self, kind: BackupKind) {
         self.requested = self.requested.max(Some(kind));
         self.prepared = false;

@@ -1,4 +1,4 @@
-//! What operators ask for: who owns the backups, what there is, one now.
+//! The backup commands: show or move the owner, list the backups, and take one.
 
 use super::report::announcement_for;
 use crate::backup::{Listing, PgBackRest};
@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// How long a move is watched before the operator is told to look for it.
+/// The time for which the command waits for a move.
 const MOVED_WITHIN: Duration = Duration::from_secs(8);
 
 fn require_tool(node: &BackupContext) -> anyhow::Result<&PgBackRest> {
@@ -34,7 +34,7 @@ fn require_roster(node: &AgentState) -> anyhow::Result<Roster> {
     node.cluster.roster().context("this node is in no cluster")
 }
 
-/// Who owns the backups, as this node knows it.
+/// Shows the backup owner, as this node knows it.
 pub fn show_owner(node: &BackupContext) -> anyhow::Result<ActOutcome> {
     require_tool(node)?;
     let report = node
@@ -64,8 +64,8 @@ pub fn show_owner(node: &BackupContext) -> anyhow::Result<ActOutcome> {
     Ok(ActOutcome::done(text).with_json(document))
 }
 
-/// Has another node own the backups. The wish is in this node's record; the one that is named
-/// takes over when it reads it.
+/// Has another node own the backups. The request travels in this node's record, and the named node takes over when it
+/// reads it.
 pub async fn move_to(node: &Arc<BackupContext>, wanted: &str) -> anyhow::Result<ActOutcome> {
     require_tool(node)?;
     let roster = require_roster(node)?;
@@ -146,7 +146,7 @@ fn check_can_own(node: &BackupContext, roster: &Roster, target: NodeId) -> anyho
     Ok(())
 }
 
-/// What all nodes have in the repository, looked up now, and what they say of it.
+/// Lists all nodes' backups now, and adds their announcements.
 pub async fn read_contents(node: &BackupContext) -> anyhow::Result<Vec<StanzaContents>> {
     let contents = require_tool(node)?
         .clone()
@@ -159,7 +159,7 @@ pub async fn read_contents(node: &BackupContext) -> anyhow::Result<Vec<StanzaCon
     }))
 }
 
-/// What the repository holds, looked up now.
+/// Lists the repository's current contents.
 pub async fn list_backups(node: &Arc<BackupContext>) -> anyhow::Result<ActOutcome> {
     let own = node.cluster.with_roster(OwnMesh::of);
     Listing::new(read_contents(node).await?, own.as_ref()).into_outcome()

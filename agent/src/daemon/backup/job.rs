@@ -1,4 +1,4 @@
-//! What is asked of pgBackRest and the repository, one at a time, beside the loop.
+//! Runs pgBackRest's jobs, one at a time, beside the loop.
 
 use super::BackupKeeper;
 use super::archive::find_stanza;
@@ -34,8 +34,7 @@ use std::time::Duration;
 /// Between two questions whether the repository takes WAL again.
 const PROBE: Duration = Duration::from_secs(20);
 
-/// Between two looks at what the repository holds: the owner sees retention at work, the others
-/// show what there is.
+/// The interval at which the repository is listed: the owner sees retention at work, the others show what there is.
 const LIST_OWNER: Duration = Duration::from_secs(600);
 const LIST: Duration = Duration::from_secs(3_600);
 const LIST_STRANGERS: Duration = Duration::from_secs(60);
@@ -43,10 +42,10 @@ const LIST_STRANGERS: Duration = Duration::from_secs(60);
 /// A window begins a second after its backup, whose end pgBackRest rounds down.
 const WINDOW_DELAY: Duration = Duration::from_secs(2);
 
-/// Something that is asked of the repository.
+/// An operation on the repository.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum BackupJob {
-    /// Which pgBackRest is this, and what does the repository hold?
+    /// Read pgBackRest's version, and list the repository.
     ProbeTool,
     /// Make this node's stanza.
     Prepare(Stanza),
@@ -54,14 +53,14 @@ pub(super) enum BackupJob {
     Push(Stanza, PathBuf),
     /// Take a backup.
     Backup(BackupKind),
-    /// What does the repository hold?
+    /// List the repository.
     List,
 }
 
 /// How it came out.
 pub(super) type JobOutcome = Result<JobResult, String>;
 
-/// What a job has brought.
+/// A job's result.
 #[derive(Debug, Default)]
 pub(super) struct JobResult {
     version: Option<PgBackRestVersion>,
@@ -182,7 +181,7 @@ impl BackupKeeper {
         has_moved
     }
 
-    /// What an operator has asked for is done by whoever owns the backups.
+    /// Takes an operator's request, which only the backup owner performs.
     fn take_backup_request(&mut self) {
         if let Some(kind) = self.node.backups.requests().backup.take() {
             self.pace.request_backup(kind);
@@ -237,7 +236,7 @@ impl BackupKeeper {
         let since = self.held.archiving.since?;
         self.if_due(BackupJob::Backup(BackupKind::Full), now)?;
         let own = self.own.as_ref()?;
-        // What the repository holds isn't known: a full backup might be there.
+        // The repository's contents are unknown: a full backup might be there.
         self.contents_at?;
         let none = Vec::new();
         let backups = find_stanza(&self.contents, own).map_or(&none, |contents| &contents.backups);
@@ -306,7 +305,7 @@ impl BackupKeeper {
                     warn!("backups: {problem}");
                     self.report_failure(&job, &problem);
                     if matches!(job, BackupJob::Push(..)) {
-                        // What it holds may not be there any more.
+                        // The listed backups may be gone.
                         self.contents_at = None;
                     }
                 }
@@ -380,7 +379,7 @@ impl BackupKeeper {
         }
     }
 
-    /// What has failed meanwhile is tried at once, and what is there looked up.
+    /// Retries the failed jobs at once, and lists the repository.
     fn repository_answers(&mut self) {
         self.pace.retry_now();
         self.contents_at = None;

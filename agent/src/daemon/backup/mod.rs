@@ -46,7 +46,7 @@ struct BackupKeeper {
     tool: PgBackRest,
     held: BackupMemory,
     vacancy: Vacancy,
-    /// Which pgBackRest this is, or why it won't do; `None` before it was asked.
+    /// pgBackRest's version, or why it is unsuitable; `None` until it is probed.
     fitness: Option<Result<PgBackRestVersion, String>>,
     /// This node's own stanza, once its server was seen.
     own: Option<Stanza>,
@@ -58,7 +58,7 @@ struct BackupKeeper {
     open_segment: Option<(String, Mono)>,
     /// A member that answers, and whose changes don't arrive here.
     behind: Option<String>,
-    /// Since when a command of the server's is told to end.
+    /// The time when the server's archive command was first signalled.
     ending_since: Option<Mono>,
     contents: Vec<StanzaContents>,
     contents_at: Option<Mono>,
@@ -256,8 +256,8 @@ impl BackupKeeper {
 
     /// Decides about the claim; says whether anything has changed.
     fn update_claim(&mut self, roster: &Roster, now: Now) -> bool {
-        // One that is set apart, or gone, speaks for nobody. Others that aren't ready are not able,
-        // but hear of higher claims.
+        // A quarantined or removed node makes no claim. Others that aren't ready are not able, but hear of higher
+        // claims.
         let lifecycle = self.node.cluster.lifecycle();
         if lifecycle.quarantined.is_some() || matches!(lifecycle.stage, Stage::Single | Stage::Left)
         {
@@ -283,7 +283,7 @@ impl BackupKeeper {
             archiving: self.held.archiving.closing_since(closing),
             ..self.held.clone()
         };
-        // What others are told has to be on disk before.
+        // A claim must be on disk before it is published.
         let held = self.store_memory(held);
         if held {
             self.note_verdict(roster, verdict);

@@ -1,7 +1,7 @@
 //! Proves the backups by schedule, where this node's WAL is archived, and keeps what is known of
 //! proofs for the report: one that was made by hand is in the same file.
 //!
-//! What a proof is, and where it is made, is `restore`'s business.
+//! The module `restore` performs the verification.
 
 use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::context::BackupContext;

@@ -1,4 +1,4 @@
-//! What is said of the backups: this node's word to the mesh, the report, the findings.
+//! Publishes the backups' state: this node's announcement, the report and the findings.
 
 use super::BackupKeeper;
 use super::archive::find_stanza;
@@ -64,7 +64,7 @@ impl BackupKeeper {
         shown.findings = findings;
     }
 
-    /// The operator's wish, until a claim has answered it.
+    /// The operator's request, until a claim has answered it.
     fn open_owner_request(&self) -> Option<claim::OwnerRequest> {
         let mut asked = self.node.backups.requests();
         let claims = self.members.iter().filter_map(|m| m.claim);
@@ -75,7 +75,7 @@ impl BackupKeeper {
         asked.owner_request
     }
 
-    /// What is wrong with archiving or backups here, the worst of it.
+    /// The worst problem of this node's archiving or backups.
     fn problem(&self, now: Now) -> Option<Finding> {
         let archiving = &self.held.archiving;
         let critical =
@@ -157,7 +157,7 @@ impl BackupKeeper {
         ))
     }
 
-    /// What is asked of the repository hangs, and has not failed yet.
+    /// Describes a job that hangs but has not failed yet.
     fn unanswered(&self, now: Now) -> Option<String> {
         let doing = self.doing.as_ref()?;
         let asks = !matches!(doing.job, BackupJob::Backup(_));
@@ -268,7 +268,7 @@ impl BackupKeeper {
         }
         findings.extend(self.vacancy_finding(roster, report, now));
         findings.extend(self.lost_backups_finding());
-        // Before all was looked at, it isn't known yet.
+        // It is unknown until everything was observed.
         let looked = self.fitness.is_some() && self.observation.is_some() && roster.is_some();
         let unable = self.inability_reason().filter(|_| looked);
         if let (Some(why), true) = (unable, self.is_ready()) {
@@ -287,7 +287,7 @@ impl BackupKeeper {
         findings
     }
 
-    /// What this node had in the repository is there no more.
+    /// Reports that this node's backups have vanished from the repository.
     fn lost_backups_finding(&self) -> Option<Finding> {
         self.held.ownership.claim.filter(|claim| claim.covered)?;
         let (own, _) = (self.own.as_ref()?, self.contents_at?);
@@ -351,7 +351,7 @@ impl BackupKeeper {
     }
 }
 
-/// What the node of a stanza says about it. A node's earlier stanzas are of data directories that it has lost.
+/// The announcement of a stanza's node. A node's earlier stanzas are of data directories that it has lost.
 pub(super) fn announcement_for(
     node: &BackupContext,
     roster: Option<&Roster>,
@@ -422,7 +422,7 @@ fn new_finding(severity: Health, code: FindingCode, text: String, command: &str)
     }
 }
 
-/// Who claims to own the backups, with the rank of the claim.
+/// The members that claim the backups, each with the rank of its claim.
 fn claiming_owners(members: &[BackupCandidate]) -> Vec<(u64, BackupCandidate)> {
     let claimed = members.iter().filter_map(|m| Some((m.claim?.epoch, *m)));
     claimed.collect()

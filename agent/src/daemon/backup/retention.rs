@@ -1,4 +1,4 @@
-//! What goes from the repository: the owner's retention, for the stanzas of those before it as well.
+//! Expires backups by the owner's retention, also in former owners' stanzas.
 
 use super::archive::find_stanza;
 use crate::backup::PgBackRest;

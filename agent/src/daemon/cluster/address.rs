@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Between two looks at the own address.
+/// The interval at which this node's address is checked.
 const ADDRESS_PERIOD: Duration = Duration::from_secs(1);
 
 /// Follows the own address, where it is not configured. Once a cluster is known the members'

@@ -17,15 +17,15 @@ use tokio::time::sleep;
 /// Before a reload of the certificates that has failed is retried.
 const RELOAD_DELAY: Duration = Duration::from_secs(1);
 
-/// Between two looks at certificate and CA.
+/// The interval at which the certificate and the CA are checked.
 const TRUST_PERIOD: Duration = Duration::from_secs(5);
 
 /// How soon a node that has just become a member asks for the CA's key; each time it gets none
 /// it waits twice as long.
 const AUTHORITY_SOON: Duration = Duration::from_millis(250);
 
-/// Fetches the CA's key as soon as this node may hold it, renews its certificate at two thirds of
-/// its life, and shares what is known of tokens whenever that changes here.
+/// Fetches the CA's key as soon as this node may hold it, renews its certificate at two thirds of its lifetime, and
+/// shares each change of the tokens.
 pub async fn keep_trust(node: Arc<ClusterContext>) {
     let mut pause = AUTHORITY_SOON;
     loop {
@@ -85,7 +85,7 @@ async fn fetch_authority(node: &ClusterContext) {
     }
 }
 
-/// Whoever enrols others must know which tokens are valid.
+/// Sends the tokens to the members, which need them to enrol nodes.
 async fn share_tokens(node: &ClusterContext, member: NodeId, address: SocketAddr) {
     match node
         .peers

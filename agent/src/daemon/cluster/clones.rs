@@ -17,7 +17,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-/// What a refusal of a copy is called between agents.
+/// The code with which agents refuse a clone.
 pub const TWIN: &str = "twin";
 
 /// How long the address known before may take to answer. Shorter than any call in which it is
@@ -202,7 +202,7 @@ fn known_address(node: &AgentState, member: NodeId) -> Option<(SocketAddr, Strin
     known.flatten()
 }
 
-/// Which run of an agent answers as `member` at an address, if any does.
+/// The run of the agent that answers as `member` at an address, if any does.
 async fn run_at(node: &AgentState, member: NodeId, address: SocketAddr) -> Option<u64> {
     let asked = timeout(ANSWER_MAX, node.peers.vouch(member, address, None));
     asked.await.ok()?.ok()

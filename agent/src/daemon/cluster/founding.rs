@@ -27,11 +27,11 @@ use uuid::Uuid;
 /// Between two ticks that nothing wakes.
 const TICK: Duration = Duration::from_millis(100);
 
-/// Between two ticks of a member, whose founding is over: it still tells machines at the seeds,
-/// which may have been made anew, that there is a cluster.
+/// The interval between a member's ticks. It still announces the cluster to the seeds, whose machines may have been
+/// reinstalled.
 const TICK_OF_A_MEMBER: Duration = Duration::from_secs(5);
 
-/// Between two looks at seeds that may change,
+/// The interval at which changeable seeds are resolved,
 const RESOLVE_PERIOD: Duration = Duration::from_secs(5);
 
 /// and between two such looks of a member.
@@ -239,7 +239,7 @@ fn note_reply(node: &ClusterContext, (request, result): Reply) {
         (_, Err(why)) => machine.note_unanswered(now, &request, &why),
     }
     drop(machine);
-    // What is waited for has changed, and status says what that is.
+    // The awaited condition has changed, and `status` shows it.
     node.cluster.changed.notify_one();
 }
 
@@ -294,8 +294,8 @@ fn found_cluster(node: &ClusterContext, decree: Decree) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Who may join with the token of the token file: the founding members, machines that take the place
-/// of missing ones, and others only where the configuration says so.
+/// The machines that may join with the token of the token file: the founding members, machines that take the place of
+/// missing ones, and others only where the configuration says so.
 fn expected_machines(node: &AgentState, decree: &Decree) -> Expected {
     let late_joins = node.settings.late_joins;
     let machines = u32::from(node.settings.policy.expect);

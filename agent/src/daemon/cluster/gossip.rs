@@ -1,7 +1,7 @@
 //! Ties gossip to the rest of the agent: starts it once there are keys, tells it who should be
 //! there, and turns what it sees into reach and hints.
 //!
-//! When this node's address changes, gossip is started anew under the new one.
+//! Gossip restarts when this node's address changes.
 
 use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::context::ClusterContext;
@@ -26,7 +26,7 @@ use tokio::net::UdpSocket;
 use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
 
-/// How often gossip is told who should be there.
+/// The interval at which gossip gets the expected members.
 const KNOWN_PERIOD: Duration = Duration::from_secs(2);
 
 /// How many hints may wait.
@@ -74,7 +74,7 @@ pub async fn run(node: Arc<ClusterContext>, hints: mpsc::Sender<NodeId>) {
     }
 }
 
-/// What seals this start of the agent's frames.
+/// The sealer and opener for this run of the agent.
 async fn frame_seals(node: &AgentState) -> Seals {
     loop {
         match rng_salt() {
@@ -95,7 +95,7 @@ async fn wait_for_membership(node: &ClusterContext) -> Option<(Keyring, SocketAd
     Some((keys, node.endpoints()?.gossip))
 }
 
-/// One life of gossip, under one address.
+/// Runs gossip until the address changes.
 async fn run_at_address(
     node: &Arc<ClusterContext>,
     keyring: Keyring,
@@ -201,7 +201,7 @@ fn take_view(node: &AgentState, view: &GossipView, hints: &mpsc::Sender<NodeId>)
         .map(|(id, member)| (*id, reach(member)))
         .collect();
     for returned in node.cluster.set_gossip(seen) {
-        // Whoever comes back may have said something meanwhile.
+        // A returning member may have a newer record.
         let _ = hints.try_send(returned);
     }
 }

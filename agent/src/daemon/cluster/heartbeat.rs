@@ -55,7 +55,7 @@ pub async fn write_heartbeats(node: Arc<AgentState>) {
         last_error = error;
         tokio::select! {
             () = node.clocks.pulse(pause) => {}
-            // Whoever waits for a heartbeat waits from now on.
+            // The wait for a heartbeat starts now.
             _ = forming.wait_for(|forming| *forming), if !hurry => {}
         }
     }

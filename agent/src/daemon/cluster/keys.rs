@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Between two looks whether the keys in use are those that were decided.
+/// The interval of the check whether the keys in use are those that were decided.
 const PERIOD: Duration = Duration::from_secs(1);
 
 /// How long the others may take to use the new keys before their old sessions end.
@@ -61,7 +61,7 @@ fn decided_authority(node: &AgentState) -> Option<(KeyPrint, Option<KeyPrint>)> 
     decided.flatten()
 }
 
-/// What becomes of the join tokens, for people.
+/// Describes the effect on the join tokens.
 pub fn describe_token_effects(routine: bool) -> &'static str {
     match routine {
         true => "join tokens stay valid",
@@ -75,7 +75,7 @@ async fn take_decided(node: &Arc<ClusterContext>) -> anyhow::Result<()> {
     };
     let state_dir = &node.settings.paths.state_dir;
     let current = node.credentials.authority();
-    // Who was away may have missed a change before this one that was no routine.
+    // A node that was away may have missed an earlier rotation that was not routine.
     let routine = routine_after.is_some() && routine_after == current;
     if current != Some(ca) {
         let (certificate_der, keys) = match KeySet::load(state_dir, ca)? {
@@ -154,7 +154,7 @@ fn install_keys(
         authority.store(state_dir)?;
         node.trust.set_authority(authority);
     }
-    // What remains to be done afterwards is found by this directory, also after a crash.
+    // This directory marks the remaining work, also after a crash.
     KeySet::mark_pending(state_dir, ca)?;
     let trusted = vec![keys.ca_der.into()];
     node.credentials
@@ -172,8 +172,7 @@ fn install_keys(
     Ok(())
 }
 
-/// Whoever has logged in to PostgreSQL with an old certificate is logged out, as soon as the members can
-/// log in with new ones.
+/// Ends the sessions that logged in with an old certificate, as soon as the members can log in with new ones.
 async fn end_old_sessions(node: &Arc<AgentState>) -> anyhow::Result<()> {
     node.postgres.instance.reload_conf().await?;
     let reloaded = node.clocks.mono();

@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Between two looks at how old the keys are.
+/// The interval at which the keys' age is checked.
 const PERIOD: Duration = Duration::from_secs(30);
 
 /// For so long it waits until all members are ready, answer, and run the same version. One that is away then gets the

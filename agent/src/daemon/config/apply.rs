@@ -32,7 +32,7 @@ const TURN_POLL: Duration = Duration::from_millis(200);
 #[derive(Default)]
 pub(super) struct Follower {
     tried_at: Option<Mono>,
-    /// What the database has for its backups.
+    /// The settings that the database stores for its backups.
     stored: Option<(DataEpoch, u64)>,
 }
 

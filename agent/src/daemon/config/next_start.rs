@@ -31,7 +31,7 @@ fn file_stamp(path: &Path) -> Stamp {
     )
 }
 
-/// What a verdict depends on.
+/// The inputs that the cached result depends on.
 #[derive(Default, PartialEq, Eq)]
 struct Basis {
     /// The operator's files.
@@ -115,7 +115,7 @@ fn server_dependents(node: &AgentState) -> Dependents {
     }
 }
 
-/// What speaks against a restart. With `asks_server`, PostgreSQL's own program checks its files too.
+/// Finds the obstacles to a restart. With `asks_server`, PostgreSQL's own program checks its files too.
 pub(super) async fn find_obstacles(
     node: &AgentState,
     asks_server: bool,

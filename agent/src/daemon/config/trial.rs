@@ -43,7 +43,7 @@ pub(super) async fn try_version(node: &AgentState, mesh: &MeshConfig) -> Result<
     try_backups(&current.settings, &next).await
 }
 
-/// What the new settings need of this machine.
+/// Checks that this machine has what the new settings need.
 fn check_machine(current: &Settings, loaded: &Loaded) -> anyhow::Result<()> {
     let (next, network) = (&loaded.settings, &current.network);
     let in_use = [network.http, network.probes].map(|it| it.map(|address| address.port()));

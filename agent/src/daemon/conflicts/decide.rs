@@ -16,7 +16,7 @@ use pgaa_core::rows::RowValues;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Between two looks. New conflicts are looked at when they are found.
+/// The polling interval. New conflicts are checked as soon as they are found.
 const PAUSE: Duration = Duration::from_secs(10);
 
 /// For as long as the agent runs.

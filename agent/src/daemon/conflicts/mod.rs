@@ -37,11 +37,11 @@ const PERIOD: Duration = Duration::from_millis(500);
 /// After a turn has failed.
 const AFTER_FAILURE: Duration = Duration::from_secs(2);
 
-/// Between two looks at the counts, while they change and while they only age.
+/// The intervals at which the counts are refreshed, while they change and while they only age.
 const COUNT_PERIOD: Duration = Duration::from_secs(5);
 const FRESH: Duration = Duration::from_secs(60);
 
-/// What ended earlier was marked while it lasted, by whichever run of the agent; milliseconds.
+/// A period that ended more milliseconds ago was marked while it lasted, by some run of the agent.
 const MARK_MS: i64 = 3_600_000;
 
 /// For as long as the agent runs.
@@ -78,11 +78,11 @@ pub async fn run(node: Arc<ConflictsContext>) {
 /// The reader and what it remembers.
 struct ConflictReader {
     node: Arc<ConflictsContext>,
-    /// Whose the origins were when something was last new.
+    /// The origins' owners, as of the last new entry.
     owners: Vec<OriginOwner>,
     distrust: Distrust,
     counted: Option<Mono>,
-    /// Has anything been read since the counts were looked at?
+    /// Has anything been read since the counts were refreshed?
     dirty: bool,
     /// Periods of distrust whose conflicts are marked.
     marked: BTreeSet<(Pair, Wall)>,
@@ -236,7 +236,7 @@ impl ConflictReader {
         stuck.iter().count() < before
     }
 
-    /// Looks at the counts when they may have changed.
+    /// Refreshes the counts when they may have changed.
     async fn refresh_counts(&mut self, now: Mono) -> anyhow::Result<()> {
         let due = |last: Option<Mono>, period| last.is_none_or(|last| now.since(last) >= period);
         let postgres = &self.node.postgres;

@@ -14,7 +14,7 @@ use pgaa_core::ids::NodeId;
 /// them all.
 const SINGLE_MAX: u32 = 1_000;
 
-/// What this node has met.
+/// Reports this node's conflicts.
 pub async fn build_report(
     node: &ConflictsContext,
     query: ConflictQuery,

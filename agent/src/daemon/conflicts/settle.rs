@@ -11,7 +11,7 @@ use pgaa_core::ids::Lsn;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// What was done about the transaction that stops a stream.
+/// The action taken on the transaction that stops a stream.
 #[derive(Debug, Default)]
 struct Handled {
     commit: Lsn,

@@ -1,8 +1,8 @@
 //! Moves applications to other nodes before this one refuses connections on purpose.
 //!
-//! First another node becomes the home. Then load balancers are told to send nobody here; open connections stay,
-//! and poolers replace them between two transactions. In the second half of `network.drain_s` the sessions
-//! that are left end, each after its transaction.
+//! First another node becomes the home. Then load balancers are turned away; open connections stay, and poolers replace
+//! them between two transactions. In the second half of `network.drain_s` the sessions that are left end, each after
+//! its transaction.
 //!
 //! An enforced home refuses writes as soon as it has handed over, so it turns the load balancers away before that.
 
@@ -29,7 +29,7 @@ const REFUSAL_SEEN: Duration = Duration::from_millis(700);
 /// The packaged PgBouncer closes a connection after a second, and checks the idle ones three times a second.
 const POOLED_AGE_MAX: Duration = Duration::from_millis(1700);
 
-/// Between two looks for sessions without a transaction.
+/// The interval of the check for sessions without a transaction.
 const POLL_PERIOD: Duration = Duration::from_millis(20);
 
 /// How long systemd may take to restart a server that it was asked to restart.

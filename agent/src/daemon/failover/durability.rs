@@ -30,7 +30,7 @@ use tokio::time::sleep;
 /// Between two checks while no commit waits for long.
 const REST: Duration = Duration::from_secs(1);
 
-/// Between two looks at whether one does. Most return within a few milliseconds.
+/// The interval of that check. Most return within a few milliseconds.
 const TICK: Duration = Duration::from_millis(100);
 
 /// How long a commit may hold up replication: longer than an answer takes from another continent.
@@ -253,7 +253,7 @@ impl DurabilityKeeper {
         let blocks = report.blocks_commits();
         let before = self.node.failover.replace_durability(Some(report));
         if before.is_some_and(|before| before.blocks_commits()) != blocks {
-            // Load balancers are told by the loop.
+            // The loop informs the load balancers.
             self.node.cluster.changed.notify_one();
         }
     }

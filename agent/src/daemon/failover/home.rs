@@ -1,5 +1,4 @@
-//! Who is the home of the mesh and of this node's site, from what the members say of themselves. The core
-//! decides.
+//! Derives the home of the mesh and of this node's site from the members' records. The core decides.
 
 use super::pings;
 use crate::daemon::state::context::FailoverContext;
@@ -12,7 +11,7 @@ use pgaa_core::record::NodeRecord;
 use pgaa_core::state::NodeState;
 use pgaa_core::status::{EnforcedFor, HomeReport};
 
-/// What is remembered from one turn of the loop to the next.
+/// The state between two iterations of the loop.
 #[derive(Debug, Default)]
 pub struct HomeElection {
     mesh: HomeVacancy,

@@ -1,6 +1,6 @@
-//! Which members answer right now: asks each of them once to five times a second. Gossip takes seconds to tell that one
-//! has gone, so that it forgives machines that stand still for a moment; applications that write to the home would
-//! wait for it.
+//! Pings each member one to five times a second, to know which answer right now. Gossip takes seconds to tell that one
+//! has gone, so that it forgives machines that stand still for a moment; applications that write to the home would wait
+//! for it.
 //!
 //! Must not decide who is the home.
 

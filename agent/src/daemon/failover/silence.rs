@@ -1,4 +1,5 @@
-//! Which members this node has not heard for `cluster.replace_after_s`. That alone removes nobody: a new machine asks.
+//! Finds the members that have been silent for `cluster.replace_after_s`. That alone removes nobody: a new machine
+//! asks.
 
 use crate::daemon::local::providers;
 use crate::daemon::state::context::FailoverContext;

@@ -28,7 +28,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(3);
 struct Target {
     node: NodeId,
     address: SocketAddr,
-    /// Its slot for this node, while it is relayed.
+    /// The slot for this node, while it is relayed.
     slot: Option<String>,
 }
 

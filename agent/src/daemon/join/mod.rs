@@ -37,7 +37,7 @@ use tokio::time::sleep;
 /// Between two attempts.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Between two attempts of a member that is to be synchronised anew.
+/// The pause between two attempts to resynchronise.
 const RESYNC_PAUSE: Duration = Duration::from_secs(20);
 
 /// The same after a failed trial of the source's structure, which has disconnected the clients.
@@ -54,12 +54,12 @@ pub fn request_join(node: &JoinContext) {
     node.join.request();
 }
 
-/// Says that the plan wants this node, a member, to be synchronised anew.
+/// Requests that this member is resynchronised.
 pub fn start_resync(node: &JoinContext) {
     node.join.request_resync();
 }
 
-/// Says that the operator of this node, which is set apart, has given its contents up.
+/// Requests a new join of this quarantined node, whose operator has agreed to discard its data.
 pub fn start_over(node: &JoinContext) {
     node.join.request_reinit();
 }
@@ -104,14 +104,14 @@ pub async fn run(node: Arc<JoinContext>) {
         match ended {
             Ok(()) => {
                 last.clear();
-                // What the plan has asked for during the attempt is done.
+                // This attempt has fulfilled the plan's requests.
                 node.join.take_resync_request();
                 node.join.set_failure(None);
                 node.join.set_problems(Vec::new());
             }
             Err(failure) => {
-                // A member that can't be synchronised anew serves meanwhile: its gate must not be
-                // shut again and again.
+                // A member that can't be resynchronised serves meanwhile, so its clients must not be blocked
+                // repeatedly.
                 if node.cluster.lifecycle().stage == Stage::Ready {
                     let what = "this node can't resynchronise now, and still accepts clients";
                     report_failure(&node, what, &failure, &mut last);
@@ -137,7 +137,7 @@ pub async fn run(node: Arc<JoinContext>) {
     }
 }
 
-/// Tells of a failed attempt: once in the events, and in `status` for as long as it stays so.
+/// Reports a failed attempt: once in the events, and in `status` for as long as it stays so.
 fn report_failure(node: &JoinContext, what: &str, failure: &JoinFailure, last: &mut String) {
     let text = format!("{what}: {failure}");
     node.join.set_failure(Some(JoinProblem {
@@ -150,7 +150,7 @@ fn report_failure(node: &JoinContext, what: &str, failure: &JoinFailure, last: &
     }
 }
 
-/// What the own server is like, as a joiner's or a member's.
+/// Reads the local server's facts, as a joiner or as a member.
 pub async fn read_server_facts(node: &JoinContext, joins: bool) -> anyhow::Result<ServerFacts> {
     let mut facts = node.postgres.copier.join_facts(joins).await?;
     let data_dir = &node.settings.postgres.data_dir;
@@ -164,7 +164,7 @@ pub async fn read_server_facts(node: &JoinContext, joins: bool) -> anyhow::Resul
 /// One node that joins.
 struct Joiner<'a>(&'a Arc<JoinContext>, Mutex<Attempt>);
 
-/// What the steps of one attempt leave for later ones.
+/// The state that the steps of one attempt share.
 #[derive(Default)]
 struct Attempt {
     /// The plan of the copy, until the structure is here.
@@ -622,7 +622,7 @@ impl JoinHost for Joiner<'_> {
     }
 
     async fn linked(&self) {
-        // What the plan said of an earlier attempt does not count; it says it again.
+        // A request for an earlier attempt doesn't count: the plan repeats it.
         let _ = self.0.join.linked().now_or_never();
         while self.stage() != Stage::Ready {
             tokio::select! {

@@ -1,5 +1,5 @@
-//! What only a member needs that is synchronised anew: to stop its applications, to know that
-//! others have its changes, and to keep what it held.
+//! The extra steps of a resynchronisation: stop the applications, confirm that others have this node's changes, and
+//! export its data.
 
 use crate::daemon::local::server_conf::set_gate;
 use crate::daemon::state::agent::AgentState;
@@ -24,13 +24,13 @@ const UNFINISHED: &str = "unfinished";
 /// Sessions that are ended take a moment to go; a commit may still come of one.
 const GONE_WITHIN: Duration = Duration::from_secs(30);
 
-/// The next look shows what was changed; a server that hangs must not hold everybody's lease.
+/// The next observation shows the change; a server that hangs must not hold everybody's lease.
 const KNOWN_WITHIN: Duration = Duration::from_secs(30);
 
-/// Between two looks.
+/// The polling interval.
 const POLL_PERIOD: Duration = Duration::from_millis(50);
 
-/// Shuts the gate, and returns when no session of an application is left.
+/// Blocks client connections, and returns when no session of an application is left.
 pub(super) async fn block_applications(node: &Arc<JoinContext>) -> anyhow::Result<()> {
     set_gate(node, Gate::Closed).await?;
     let began = node.clocks.mono();
@@ -47,8 +47,8 @@ pub(super) async fn block_applications(node: &Arc<JoinContext>) -> anyhow::Resul
     Ok(())
 }
 
-/// Makes a node that is set apart a joiner, by its operator's wish: its contents don't go to the
-/// others any more, so they are exported, and it joins as another database.
+/// Turns a quarantined node into a joiner, on its operator's command. Its data no longer reaches the others, so it is
+/// exported, and the node joins with a new epoch.
 pub(super) async fn give_up(node: &Arc<JoinContext>) -> anyhow::Result<()> {
     if node.cluster.lifecycle().quarantined.is_none() {
         return Ok(());

@@ -1,5 +1,5 @@
-//! Whose changes come under which origin. Numbers of origins are each server's own, and never given
-//! to another node: whose one was is kept when the node has gone, because its rows are still here.
+//! Maps replication origins to the nodes whose changes they carry. Numbers of origins are each server's own, and never
+//! given to another node: whose one was is kept when the node has gone, because its rows are still here.
 
 use crate::daemon::state::agent::AgentState;
 use crate::postgres::{Conflicts, SqlError};

@@ -31,7 +31,7 @@ pub async fn write_settings(node: &Arc<AgentState>) -> anyhow::Result<()> {
     Ok(node.postgres.instance.reload_conf().await?)
 }
 
-/// Writes the block, reloads, and, when it was shut, ends the sessions that came in before.
+/// Writes the block and reloads. If that blocks client connections, it also ends the existing sessions.
 pub async fn set_gate(node: &AgentState, gate: Gate) -> anyhow::Result<()> {
     postgres::set_gate(&node.config.loaded().settings, gate)?;
     node.postgres.instance.reload_conf().await?;

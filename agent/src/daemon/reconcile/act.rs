@@ -1,5 +1,5 @@
-//! Carries out plans. It makes no choices: each action is one call, and a failure is reported
-//! and left to the next look.
+//! Carries out plans. It makes no choices: each action is one call, and a failure is reported and left to the next
+//! iteration.
 
 use crate::daemon::cluster::membership;
 use crate::daemon::config;
@@ -104,8 +104,7 @@ fn note_done_action(node: &AgentState, action: &Action, outcome: &mut PlanOutcom
     node.event_with(severity, EventKind::Acted, action.to_string());
 }
 
-/// The one act of this agent that costs somebody data they have to fetch again: it is told apart
-/// from all others, and with what led to it.
+/// Reports a dropped slot as an event of its own, with the cause: its subscriber has to resynchronise.
 fn gave_up(node: &AgentState, subscriber: NodeId, reason: &str) {
     let name = node
         .cluster
@@ -135,7 +134,7 @@ async fn perform_action(
             subscription,
             compare,
         } => {
-            // Its rows stay, and it is known whose they are by its subscription.
+            // The node's rows stay, and its subscription identifies their author.
             origins::read_and_store(node, &node.postgres.conflicts).await?;
             // Before: what isn't dropped yet is found again after a crash.
             if let Some(gone) = compare {
@@ -152,7 +151,7 @@ async fn perform_action(
         Action::DropSlot { slot, .. } => discard_value(sql.replication.drop_slot(slot, true).await),
         Action::GiveUpSlot { slot, .. } => {
             sql.replication.give_up_slot(slot).await?;
-            // It lies a little behind, on a disk that is about to fill; it is made anew.
+            // It retains some WAL on a disk that is about to fill, and is recreated later.
             discard_value(sql.rows.forget_deletes().await)
         }
         Action::Checkpoint => discard_value(sql.instance.checkpoint().await),

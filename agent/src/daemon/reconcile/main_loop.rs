@@ -47,7 +47,7 @@ use tokio::time::sleep;
 /// Between two wakes of pglogical's manager.
 const WAKE_PERIOD: Duration = Duration::from_millis(10);
 
-/// How long workers are given to start before the next look, while pglogical's manager is woken.
+/// The time that workers get to start before the next observation, while pglogical's manager is woken.
 const WORKERS_START: Duration = Duration::from_millis(1500);
 
 /// The loop and what it remembers.
@@ -73,11 +73,11 @@ pub struct Reconciler {
     roles_carried: Option<Mono>,
     homes: HomeElection,
     idle: IdleTimer,
-    /// Of the last observation.
+    /// The catalog of the last observation.
     catalog: Catalog,
 }
 
-/// What one turn has looked at.
+/// One iteration's observations.
 struct Observation {
     now: Now,
     lifecycle: Lifecycle,
@@ -275,7 +275,7 @@ impl Reconciler {
         let waking = async {
             loop {
                 sleep(WAKE_PERIOD).await;
-                // What can't be woken wakes by itself, only later.
+                // If waking the manager fails, it wakes by itself later.
                 let _ = self.node.postgres.replication.wake_workers(&names).await;
             }
         };
@@ -289,7 +289,7 @@ impl Reconciler {
         let node = &self.node;
         let now = node.clocks.now();
         let lifecycle = node.cluster.lifecycle();
-        // Before the server is looked at: what a member says it has applied was there before.
+        // Read it before the server is observed: what a member says it has applied was there before.
         let roster = node.cluster.roster();
         let mut postgres = match node.settings.policy.is_witness {
             true => Fact::Unknown("a witness has none".to_owned()),
@@ -560,7 +560,7 @@ fn member_dsns(node: &AgentState, roster: &Roster) -> Dsns {
     dsns
 }
 
-/// A call that may block for a moment; a look waits for the server's disk anyway.
+/// This call may block briefly, but an observation waits for the server's disk anyway.
 fn wal_disk(node: &AgentState) -> Fact<DiskFacts> {
     match postgres::wal_disk(&node.settings.postgres.data_dir) {
         Ok(disk) => Fact::Known(disk),

@@ -1,4 +1,4 @@
-//! What the report says beside the plan: founding, certificate, problems of the shell.
+//! The parts of the report that don't come from the plan: founding, certificate, problems of the shell.
 
 use crate::daemon::failover::{home, lease};
 use crate::daemon::local::providers;
@@ -78,7 +78,7 @@ pub fn status_inputs(node: &DaemonContext, now: Now, since: Wall) -> StatusInput
     }
 }
 
-/// What a new machine waits for before any votes count, with a headline.
+/// The condition that a new machine waits for before any votes count, with a headline.
 fn founding_obstacle(node: &DaemonContext) -> Option<(&'static str, WaitingOn)> {
     if let Some(finding) = refused_token(node) {
         return Some((

@@ -24,7 +24,7 @@ const WRITE_EVERY: Duration = Duration::from_secs(2);
 /// An operator's comparison that is running.
 pub struct Checkpointer<'a> {
     node: &'a Arc<RowsContext>,
-    /// Its number in this run of the agent: only the newest one is kept.
+    /// The number in this run of the agent: only the newest one is kept.
     number: u64,
     began: Mono,
     inner: Mutex<CheckpointerInner>,
@@ -32,7 +32,7 @@ pub struct Checkpointer<'a> {
 
 struct CheckpointerInner {
     checkpoint: VerifyCheckpoint,
-    /// What it took before.
+    /// The time spent before the interruption.
     before_ms: u64,
     written: Option<Mono>,
     /// Has a table failed?
@@ -234,7 +234,7 @@ pub struct BackgroundComparison<'a> {
 }
 
 impl<'a> BackgroundComparison<'a> {
-    /// Of this table, for this naming of it.
+    /// The checkpoint for one queue entry of this table.
     pub fn new(
         participants: &Participants<'a>,
         table: &'a str,
@@ -249,7 +249,7 @@ impl<'a> BackgroundComparison<'a> {
         }
     }
 
-    /// Those of all tables. Other comparisons of this task change them between two awaits.
+    /// Reads the checkpoints of all tables. Other comparisons of this task change them between two awaits.
     fn read(&self) -> BackgroundCheckpoints {
         self.node
             .store

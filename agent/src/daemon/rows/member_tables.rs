@@ -18,10 +18,10 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 
-/// How often the progress is told.
+/// The interval between progress reports.
 const REPORT_PERIOD: Duration = Duration::from_millis(200);
 
-/// What becomes of differing rows when they are too many to keep.
+/// The treatment of differing rows when they are too many to keep.
 pub enum Overflow<'a> {
     /// The comparison ends.
     Stop,
@@ -51,7 +51,7 @@ pub struct MemberTables<'a> {
     /// How many were compared.
     rows: AtomicU64,
     progress: Option<Progress<'a>>,
-    /// What the table looks like here.
+    /// The table's local shape.
     pub shape: Mutex<Option<i64>>,
     rested: Mutex<Mono>,
     reported: Mutex<Option<Mono>>,
@@ -99,7 +99,7 @@ impl<'a> MemberTables<'a> {
         }
         *reported = Some(now);
         let drained = self.drained.load(Ordering::Relaxed);
-        // Who reads slowly sees fewer lines.
+        // A slow reader gets fewer progress lines.
         let _ = news.try_send(ComparisonUpdate::Progress {
             table: table.to_owned(),
             number,

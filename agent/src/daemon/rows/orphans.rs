@@ -1,6 +1,6 @@
-//! Looks through tables on all members for rows that refer to nothing, for an operator: by ranges of
-//! the primary key, with rests between them. What is found is looked at again behind a fence.
-//! Nothing is done about it: only people know which is right.
+//! Looks through tables on all members for rows that refer to nothing, for an operator: by ranges of the primary key,
+//! with rests between them. Orphans are checked again after a fence. Nothing is done about it: only people know which
+//! is right.
 
 use super::participants::Participants;
 use super::survey;
@@ -13,7 +13,7 @@ use pgaa_core::verify::{
 use std::collections::BTreeSet;
 use tokio::time::sleep;
 
-/// Keys that are looked at again by one call.
+/// The number of keys that one call checks again.
 const BATCH: usize = 500;
 
 /// Looks through these tables; with `eager` there are no rests.

@@ -21,7 +21,7 @@ use tokio::time::sleep;
 /// How long a heartbeat may take from any member to any other.
 const FENCE_MAX: Duration = Duration::from_secs(60);
 
-/// Between two looks at which heartbeats have arrived.
+/// The interval at which the heartbeats' arrival is polled.
 const FENCE_POLL: Duration = Duration::from_millis(50);
 
 /// A repair takes four answers in a row, and must not expire meanwhile.
@@ -49,7 +49,7 @@ pub struct Participants<'a> {
 }
 
 impl<'a> Participants<'a> {
-    /// Who can be asked, and which members can't, and why.
+    /// Returns the members that can take part, and why the others can't.
     pub fn gather(node: &'a Arc<RowsContext>) -> (Participants<'a>, Vec<String>) {
         let (mut members, mut left_out) = (Vec::new(), Vec::new());
         let Some(roster) = node.cluster.roster() else {
@@ -118,7 +118,7 @@ impl<'a> Participants<'a> {
         self.chosen = self.members.iter().position(|member| member.name == name);
     }
 
-    /// Its place among [`Participants::nodes`].
+    /// The chosen node's index in [`Participants::nodes`].
     pub fn chosen(&self) -> Option<usize> {
         self.chosen
     }
@@ -133,7 +133,7 @@ impl<'a> Participants<'a> {
         self.node
     }
 
-    /// Its UUID.
+    /// This node's ID.
     pub fn me(&self) -> NodeId {
         self.node.id()
     }
@@ -147,12 +147,12 @@ impl<'a> Participants<'a> {
         members.is_some_and(|members| members.contains(&other))
     }
 
-    /// Who they are.
+    /// The participants' IDs.
     pub fn nodes(&self) -> Vec<NodeId> {
         self.members.iter().map(|member| member.node).collect()
     }
 
-    /// Their names.
+    /// The participants' names.
     pub fn names(&self) -> Vec<String> {
         let names = self.members.iter().map(|member| member.name.clone());
         names.collect()

@@ -1,4 +1,4 @@
-//! Which tables `verify` compares.
+//! Selects the tables that `verify` compares.
 
 use super::participants::Participants;
 use crate::postgres::{LARGE_OBJECTS, SqlError};

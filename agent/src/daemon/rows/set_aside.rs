@@ -6,7 +6,7 @@ use crate::postgres::SqlError;
 use pgaa_core::status::{Finding, FindingCode, Health};
 use pgaa_core::text::count_noun;
 
-/// Tells of those behind the last ones. What was there before the agent started is no news.
+/// Reports the entries after the last reported ones. What was there before the agent started is no news.
 pub async fn report_new(node: &RowsContext, last: &mut Option<i64>) -> Result<(), SqlError> {
     let (tables, newest) = node.postgres.ddl.rows_taken_away(last.unwrap_or(0)).await?;
     let news = last.replace(newest).is_some();
@@ -32,7 +32,7 @@ pub async fn refresh_summary(node: &RowsContext) -> Result<(), SqlError> {
     Ok(())
 }
 
-/// What `status` says of them.
+/// The findings for `status`.
 pub fn set_aside_findings(node: &RowsContext) -> Vec<Finding> {
     let waiting = node.rows.rows_aside();
     let finding = |(table, count): &(String, i64)| Finding {

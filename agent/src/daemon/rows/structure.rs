@@ -15,7 +15,7 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::sleep;
 
-/// Between two looks at pieces that differ: a schema change goes from node to node.
+/// The pause before differing objects are read again, for a schema change in transit.
 const REST: Duration = Duration::from_secs(1);
 
 /// Longer definitions are compared as they are printed, characters.

@@ -26,7 +26,7 @@ async fn request_all(
     })
 }
 
-/// Those of a batch that are small and equal on all members, with their numbers of rows.
+/// The tables of a batch that are small and equal on all members, with their numbers of rows.
 pub async fn equal_small_tables(
     participants: &Participants<'_>,
     batch: Vec<String>,
@@ -45,7 +45,7 @@ pub async fn equal_small_tables(
         .collect()
 }
 
-/// Those of a batch that may violate a foreign key on some member.
+/// The tables of a batch that may violate a foreign key on some member.
 pub async fn may_have_orphans(participants: &Participants<'_>, batch: &[String]) -> Vec<String> {
     let answers = request_all(
         participants,

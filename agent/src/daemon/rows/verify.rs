@@ -95,8 +95,8 @@ pub async fn answer_request(
     })
 }
 
-/// Compares tables, and repairs them where that is wished. Ends when nobody reads the news any more,
-/// and can be gone on with then.
+/// Compares tables, and repairs them if requested. Ends when nobody reads the news any more, and can be gone on with
+/// then.
 pub fn start_comparison(
     node: &Arc<RowsContext>,
     request: ComparisonRequest,
@@ -198,11 +198,11 @@ async fn compare_all(
         let text = format!("a comparison of all nodes found {rows}: pgaa-agent verify");
         node.record_event(EventKind::RowsDiffer, text);
     }
-    // Whoever asked has gone: the event stays.
+    // The client has gone, but the event is still recorded.
     let _ = news.send(ComparisonUpdate::Report(Box::new(report))).await;
 }
 
-/// What a comparison of everything leaves out, because it isn't replicated.
+/// Lists the objects that a full comparison leaves out, because they aren't replicated.
 async fn report_uncompared(
     participants: &Participants<'_>,
     compared: &BTreeSet<String>,
@@ -246,7 +246,7 @@ async fn each_table(comparison: Comparison<'_>, replicated: &[String]) -> Vec<Ta
         let names = batch.iter().flatten().cloned().collect();
         let cleared = clear_small(comparison, names).await;
         if let Some(report) = cleared.values().last() {
-            // Who reads slowly sees fewer lines.
+            // A slow reader gets fewer progress lines.
             let _ = news.try_send(ComparisonUpdate::Progress {
                 table: report.table.clone(),
                 number: tables.len() + 1,

@@ -31,7 +31,7 @@ use tokio::time::sleep;
 /// Before the next attempt after an error.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// How often those who wait are told why.
+/// The interval at which waiting sessions get the reason.
 const REPORT_PERIOD: Duration = Duration::from_secs(3);
 
 /// An answer that has arrived: of whom, to the question for which lease, and when that was asked.
@@ -106,7 +106,7 @@ struct LeaseKeeper<'a> {
     answers: (mpsc::Sender<VoteReply>, mpsc::Receiver<VoteReply>),
 }
 
-/// What the claim needs to know of the members.
+/// The member data that the claim needs.
 struct ClaimContext {
     ordinal: Ordinal,
     members: BTreeSet<NodeId>,
@@ -196,7 +196,7 @@ impl<'a> LeaseKeeper<'a> {
             return Ok(());
         }
         if wake.is_none() && self.bell.is_none() {
-            // Whoever needed the lease before this is seen by another look.
+            // Another observation catches a transaction that needed the lease before this.
             self.bell = Some(self.node.postgres.ddl.schema_bell().await?);
             return Ok(());
         }

@@ -156,7 +156,7 @@ fn reference_member(roster: &Roster, me: NodeId, author: NodeId) -> Option<(Node
     settled.then_some((other.node, (own.schema_changes, other.schema_changes)))
 }
 
-/// What the comparison has found, for the plan.
+/// The comparison's result, for the plan.
 pub fn divergence_failure(node: &SchemaContext) -> Option<(NodeId, ApplyFailure)> {
     let (other, reason) = match (replaced_by(node), *node.schema.differing_member()) {
         (Some(author), _) => (author, "a schema change can't run here"),

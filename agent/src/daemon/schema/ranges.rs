@@ -17,7 +17,7 @@ const JOB: Job = Job::every("giving sequences further values", Duration::from_se
 /// Between two checks of all sequences. A range that moves is reported sooner, so an overlap in two checks is real.
 const CHECK_PERIOD: Duration = Duration::from_secs(5);
 
-/// So many sequences are named.
+/// The maximum number of listed sequences.
 const NAMED_MAX: usize = 3;
 
 pub(super) async fn run(node: &SchemaContext) {
@@ -83,7 +83,7 @@ impl Checks {
     }
 }
 
-/// What `status` says of ranges that overlap.
+/// The finding about overlapping ranges.
 pub(super) fn overlap_finding(node: &SchemaContext) -> Option<Finding> {
     let names = node.schema.overlapping();
     (!names.is_empty()).then(|| Finding {

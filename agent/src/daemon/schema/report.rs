@@ -1,4 +1,4 @@
-//! What people are told of the schema lease, and what they may decide about it.
+//! Reports on the schema lease, and the operator's decisions about it.
 
 use super::lease::replicates_schema;
 use crate::control::ActOutcome;
@@ -64,7 +64,7 @@ fn missing_majority(node: &SchemaContext) -> Option<LeaseObstacle> {
     })
 }
 
-/// What `status` says of it.
+/// The findings for `status`.
 #[must_use]
 pub fn schema_findings(node: &SchemaContext) -> Vec<Finding> {
     let Some(roster) = node.cluster.roster() else {

@@ -22,10 +22,10 @@ use tokio::time::sleep;
 const JOB: Job =
     Job::every("comparing the nodes' definitions", Duration::from_secs(10)).in_stages(|_| true);
 
-/// These belong to the server, and nodes may differ in them on purpose.
+/// Kinds of objects that belong to the server. Nodes may differ in them on purpose.
 const OF_THE_SERVER: [&str; 4] = ["role", "membership", "setting", "database"];
 
-/// So many objects are named.
+/// The maximum number of listed objects.
 const NAMED_MAX: usize = 3;
 
 /// Nodes that have run the same number of schema changes.
@@ -147,7 +147,7 @@ fn describe_differences(report: &StructureReport) -> String {
     named.join("; ")
 }
 
-/// What `status` says of it.
+/// The finding for `status`.
 pub(super) fn difference_finding(node: &SchemaContext) -> Option<Finding> {
     let differences = node.schema.differences()?;
     Some(Finding {

@@ -39,7 +39,7 @@ fn in_words(view: &str, why: &str) -> String {
     format!("another node has refreshed the materialized view {view}, and that fails here: {why}")
 }
 
-/// What `status` says of them.
+/// The findings for `status`.
 pub(super) fn view_findings(node: &SchemaContext) -> Vec<Finding> {
     let finding = |(view, why): (&String, &String)| Finding {
         severity: Health::Degraded,

@@ -1,4 +1,4 @@
-//! What all tasks of one agent share. What only some need is in [`super::context`].
+//! The state that all tasks of one agent share. What only some need is in [`super::context`].
 //!
 //! Channels are private to the state of their subject. Of a channel's methods, `x()` reads, `watch_x()` subscribes, and
 //! `set_x()`, `replace_x()` and `modify_x()` notify the subscribers; `update_x()` does so if its closure returns true.
@@ -37,23 +37,23 @@ pub struct AgentState {
     pub config: LiveConfig,
     /// The time.
     pub clocks: Clocks,
-    /// What happened.
+    /// The event log.
     pub events: Events,
-    /// Who this node is.
+    /// This node's identity.
     pub identity: Identity,
     /// Random for this start of the agent.
     pub run: u64,
-    /// Its durable files.
+    /// The durable files.
     pub store: Store,
-    /// What it knows of the cluster.
+    /// This node's view of the cluster.
     pub cluster: ClusterState,
-    /// Its key and certificate.
+    /// The key and certificate.
     pub credentials: Arc<Credentials>,
     /// The channels to other members.
     pub peers: Peers,
     /// The local server.
     pub postgres: CommonHandles,
-    /// What was last observed of it.
+    /// The last observation of the server.
     pub server: ServerState,
     /// Periodic jobs that `status` reports.
     pub failing_jobs: FailingJobs,
@@ -64,9 +64,8 @@ pub struct AgentState {
 }
 
 impl AgentState {
-    /// The number every further heartbeat must exceed: what the mesh has seen of this node. `None`
-    /// before this agent has looked at its slots and said so: whoever hears its heartbeat trusts
-    /// that what comes with it has no gap.
+    /// The number every further heartbeat must exceed: what the mesh has seen of this node. `None` until this agent has
+    /// observed and published its slots: a receiver of the heartbeat trusts that the stream has no gap.
     #[must_use]
     pub fn beat_floor(&self) -> Option<u64> {
         let series = self.server.series();

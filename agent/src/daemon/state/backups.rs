@@ -1,4 +1,4 @@
-//! What the backup task shares with commands and `status`, and what it stores.
+//! The state that the backup task stores, or shares with commands and `status`.
 
 use crate::backup::PgBackRest;
 use parking_lot::{Mutex, MutexGuard};
@@ -13,16 +13,16 @@ use tokio::sync::futures::Notified;
 use tokio::sync::watch::Ref;
 use tokio::sync::{Notify, watch};
 
-/// What the tasks of one agent share about the backups.
+/// The shared state of the backups.
 #[derive(Debug)]
 pub struct Backups {
     /// pgBackRest; `None` when backups are off.
     pub tool: Option<PgBackRest>,
-    /// What this node says of the backups.
+    /// This node's backup announcement.
     pub word: watch::Sender<BackupAnnouncement>,
     /// For the report.
     shown: Mutex<BackupStatus>,
-    /// What an operator has asked for.
+    /// The operator's pending requests.
     requests: Mutex<BackupRequests>,
     /// Notified when an operator has asked for something.
     changed: Notify,
@@ -63,7 +63,7 @@ impl Backups {
         self.requests.lock()
     }
 
-    /// What is remembered of proofs of the backups.
+    /// The results of backup verifications.
     pub fn proofs(&self) -> Ref<'_, Option<Proofs>> {
         self.proofs.borrow()
     }
@@ -86,20 +86,20 @@ impl Backups {
         self.shown().report.clone()
     }
 
-    /// What somebody should know.
+    /// The findings for `status`.
     #[must_use]
     pub fn findings(&self) -> Vec<Finding> {
         self.shown().findings.clone()
     }
 }
 
-/// What must not be forgotten: one file in the state directory.
+/// The persistent state: one file in the state directory.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupMemory {
-    /// Who this node is to the backups.
+    /// This node's claim to the backups.
     #[serde(rename = "standing")]
     pub ownership: BackupRecord,
-    /// What its server does with WAL.
+    /// The state of WAL archiving.
     pub archiving: Archiving,
     /// The stanza that `archiving` and `lag` are about.
     #[serde(default)]

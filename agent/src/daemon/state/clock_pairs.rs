@@ -7,7 +7,7 @@ use pgaa_core::clock::pair::{ClockExchanges, Exchange, Instants, SampleOutcome};
 use pgaa_core::ids::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What was measured of the others' clocks.
+/// The measurements of the peers' clocks.
 #[derive(Debug, Default)]
 pub struct ClockPairs(Mutex<BTreeMap<NodeId, ClockExchanges>>);
 

@@ -1,5 +1,5 @@
-//! What this agent knows of the cluster, shared between its tasks: life, roster, the peers'
-//! reach and their tables. Durable parts are stored before a change is visible.
+//! The cluster state that the tasks share: lifecycle, roster, and the peers' reachability and tables. Durable parts are
+//! stored before a change is visible.
 //!
 //! Must not talk to anybody.
 
@@ -63,7 +63,7 @@ pub struct ClusterState {
     pub record_changed: Notify,
     /// The newest version of our own record.
     pub published: watch::Sender<u64>,
-    /// The stage of this node's life.
+    /// This node's stage.
     pub stage: watch::Sender<Stage>,
 }
 
@@ -90,13 +90,13 @@ impl ClusterState {
         self.known.lock()
     }
 
-    /// This node's life.
+    /// This node's persistent state.
     #[must_use]
     pub fn lifecycle(&self) -> Lifecycle {
         self.lock().lifecycle.clone()
     }
 
-    /// Changes this node's life, durably, and returns the new one.
+    /// Changes and stores this node's persistent state, and returns it.
     pub fn update_lifecycle(
         &self,
         change: impl FnOnce(&mut Lifecycle),
@@ -289,7 +289,7 @@ impl ClusterState {
         }
     }
 
-    /// Those peers.
+    /// The peers with which this node has exchanged rosters.
     #[must_use]
     pub fn exchanged_with(&self) -> BTreeSet<NodeId> {
         self.lock().exchanged.clone()

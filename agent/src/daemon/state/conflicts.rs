@@ -22,7 +22,7 @@ pub struct ConflictState {
 }
 
 impl ConflictState {
-    /// What is known of conflicts.
+    /// The conflict statistics.
     pub fn report(&self) -> Ref<'_, ConflictsReport> {
         self.report.borrow()
     }

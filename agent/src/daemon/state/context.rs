@@ -1,5 +1,5 @@
-//! What the tasks of each layer are given: the common [`AgentState`], and only the subjects and the handles of
-//! the server that they use.
+//! The context of each layer's tasks: the common [`AgentState`], and only the subjects and the handles of the server
+//! that they use.
 //!
 //! A context dereferences to the common state, so a function that needs no subject takes `&AgentState`. A layer that
 //! calls into another one has that layer's context, in a field `for_<layer>`.
@@ -64,7 +64,7 @@ macro_rules! context {
 }
 
 handles!(
-    /// What every layer may use: heartbeats, connection strings and the server's settings.
+    /// The handles that every layer may use: heartbeats, connection strings and the server's settings.
     CommonHandles { instance: Instance, observer: Observer, replication: Replication }
 );
 
@@ -135,8 +135,8 @@ context!(
 );
 
 impl ClusterContext {
-    /// What this node says of itself to nodes it shares no cluster with yet. `None` until its
-    /// database and its address are known.
+    /// This node's hello to peers with which it shares no cluster yet. `None` until its database and its address are
+    /// known.
     #[must_use]
     pub fn hello(&self) -> Option<Hello> {
         let local = *self.server.summary();

@@ -12,9 +12,9 @@ use tokio::sync::watch::Ref;
 
 #[derive(Default)]
 pub struct FailoverState {
-    /// Who asks whether applications should connect here, and what they are told.
+    /// The load balancers' probes, and the answer that they get.
     pub balancers: Arc<Balancers>,
-    /// Which members answer right now.
+    /// The members that answer right now.
     pub answers: LastAnswers,
     /// Held while applications are moved to other nodes.
     drain: tokio::sync::Mutex<()>,
@@ -59,7 +59,7 @@ impl FailoverState {
         self.refusal.send_replace(refusal);
     }
 
-    /// Why load balancers are told to avoid this node, while it is about to refuse connections.
+    /// The reason why this node is draining, if it is.
     pub fn draining(&self) -> Ref<'_, Option<&'static str>> {
         self.draining.borrow()
     }

@@ -1,4 +1,4 @@
-//! What is measured beside the loop.
+//! Measurements that are taken outside the loop.
 
 use parking_lot::Mutex;
 use pgaa_core::ids::NodeId;

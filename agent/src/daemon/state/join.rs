@@ -48,7 +48,7 @@ impl JoinState {
         self.reinit_requested.swap(false, Ordering::Relaxed)
     }
 
-    /// What blocks the join.
+    /// The problems that block the join.
     pub fn problems(&self) -> Vec<JoinProblem> {
         let found = self.problems.borrow().clone();
         match found.is_empty() {

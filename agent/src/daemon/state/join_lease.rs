@@ -13,7 +13,7 @@ use tokio::sync::{Mutex, MutexGuard, watch};
 pub struct JoinLease {
     path: PathBuf,
     lease: Mutex<Lease>,
-    /// Who has it, and whom it keeps slots for: what can be read while a step runs.
+    /// A copy of the holder and the committed joiners, which can be read while a step runs.
     given: watch::Sender<Lease>,
 }
 
@@ -29,7 +29,7 @@ impl JoinLease {
         })
     }
 
-    /// Who has the lease, and the joiners whose slots are kept as a member's.
+    /// The lease's holder, and the joiners whose slots are kept as a member's.
     #[must_use]
     pub fn holder_and_committed(&self) -> (Option<NodeId>, BTreeSet<NodeId>) {
         let lease = self.given.borrow();

@@ -1,4 +1,4 @@
-//! Which members have answered lately.
+//! The time of each member's last answer.
 
 use parking_lot::Mutex;
 use pgaa_core::ids::NodeId;

@@ -50,7 +50,7 @@ impl MemberVotes {
         self.lock().current(roster).supported
     }
 
-    /// What this node has accepted and doesn't know the outcome of.
+    /// The change that this node has accepted, if it doesn't know the outcome.
     #[must_use]
     pub fn undecided(&self, roster: &Roster) -> Option<MemberChange> {
         self.lock().open(roster)

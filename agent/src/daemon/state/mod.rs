@@ -1,4 +1,4 @@
-//! What the tasks of one agent share. Imports no task.
+//! The state that all tasks of one agent share. Imports no task.
 
 pub mod agent;
 pub mod backups;

@@ -16,7 +16,7 @@ const REPORT_AFTER: Duration = Duration::from_secs(30);
 /// When a job runs.
 #[derive(Clone, Copy)]
 pub struct Job {
-    /// What it does, as a gerund.
+    /// The job's activity, as a gerund.
     name: &'static str,
     period: Duration,
     /// Does it read tables, and so slow down on an idle node?
@@ -53,7 +53,7 @@ impl Job {
         Job { stages, ..self }
     }
 
-    /// Its failure has this code.
+    /// The finding code of a failure.
     #[must_use]
     pub const fn reported_as(self, code: FindingCode) -> Job {
         Job { code, ..self }

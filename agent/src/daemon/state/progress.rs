@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 /// How far the comparison of one table has come.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TableProgress {
-    /// Who is compared.
+    /// The compared nodes.
     pub nodes: Vec<NodeId>,
-    /// What stands for its columns and key: with others its keys mean nothing.
+    /// A digest of the table's columns and key. The stored keys are valid only while it is unchanged.
     pub shape: i64,
-    /// Which naming of the table this is for; 0 for an operator's comparison.
+    /// The queue entry that this is for; 0 for an operator's comparison.
     pub naming: i64,
     /// How far.
     pub done: ComparisonProgress,
@@ -24,10 +24,10 @@ pub type BackgroundCheckpoints = BTreeMap<String, TableProgress>;
 /// An operator's comparison.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct VerifyCheckpoint {
-    /// What was wished.
+    /// The operator's request.
     #[serde(rename = "wish")]
     pub request: ComparisonRequest,
-    /// Who is compared, in the order of the reports' letters.
+    /// The compared nodes, in the order of the reports' letters.
     pub nodes: Vec<NodeId>,
     /// Tables that were compared.
     pub finished: Vec<TableReport>,

@@ -30,7 +30,7 @@ pub struct SchemaVotes {
     able: AtomicBool,
     /// Members that an operator lets this node do without, and until when.
     without: Mutex<BTreeMap<NodeId, Mono>>,
-    /// Who uses the lease on this node, for people.
+    /// A description of the local sessions that use the lease.
     users: Mutex<Vec<String>>,
     /// Why a transaction of this node that waits for the lease doesn't get it.
     pub obstacle: watch::Sender<Option<LeaseObstacle>>,
@@ -100,7 +100,7 @@ impl SchemaVotes {
         self.freed.notify_one();
     }
 
-    /// Who has the lease, as far as this member knows, and for how long.
+    /// The lease's holder as this member knows it, and the remaining time.
     #[must_use]
     pub fn current_grant(&self, now: Mono) -> Option<(NodeId, Duration)> {
         self.kept.lock().voter.current_grant(now)
@@ -111,7 +111,7 @@ impl SchemaVotes {
         *self.users.lock() = users;
     }
 
-    /// Who uses the lease on this node.
+    /// A description of the local sessions that use the lease.
     #[must_use]
     pub fn users(&self) -> Vec<String> {
         self.users.lock().clone()

@@ -1,4 +1,4 @@
-//! What is known of the local server, for tasks that don't query it themselves.
+//! The last observation of the local server, for tasks that don't query it themselves.
 
 use parking_lot::Mutex;
 use pgaa_core::founding::DataHeld;
@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::watch;
 use tokio::sync::watch::Ref;
 
-/// What the local server said last, for tasks that don't look themselves.
+/// A summary of the last observation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct LocalFacts {
     /// The epoch of the database, once minted.
@@ -22,9 +22,9 @@ pub struct LocalFacts {
 
 #[derive(Default)]
 pub struct ServerState {
-    /// The last look at the local server that succeeded.
+    /// The last successful observation of the local server.
     facts: Mutex<Option<Arc<PostgresFacts>>>,
-    /// The series of this agent's heartbeats; 0 before it has looked at its slots and said so.
+    /// The series of this agent's heartbeats; 0 until it has observed and published its slots.
     series: AtomicU64,
     summary: watch::Sender<LocalFacts>,
     migrated: watch::Sender<bool>,
@@ -47,7 +47,7 @@ impl ServerState {
         }
     }
 
-    /// The last look at the local server that succeeded.
+    /// The last successful observation of the local server.
     #[must_use]
     pub fn last_facts(&self) -> Option<Arc<PostgresFacts>> {
         self.facts.lock().clone()
@@ -89,7 +89,7 @@ impl ServerState {
         self.series.store(series, Ordering::Release);
     }
 
-    /// What the local server said last.
+    /// A summary of the last observation.
     pub fn summary(&self) -> Ref<'_, LocalFacts> {
         self.summary.borrow()
     }

@@ -27,7 +27,7 @@ impl ClockState {
         }
     }
 
-    /// What the clock's own source said last.
+    /// The last reading of the local time source.
     pub fn reading(&self) -> Ref<'_, ClockReading> {
         self.reading.borrow()
     }

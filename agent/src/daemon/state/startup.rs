@@ -1,4 +1,4 @@
-//! What the agent checks and assumes before its first observation.
+//! The agent's checks and assumptions before its first observation.
 
 use super::cluster::ClusterState;
 use super::misconfigured::Misconfigured;
@@ -96,7 +96,7 @@ fn configured_token(settings: &Settings) -> anyhow::Result<(JoinToken, PathBuf)>
     )
 }
 
-/// What is known of this node before PostgreSQL was looked at.
+/// This node's hello before PostgreSQL is observed.
 pub(super) fn first_hello(settings: &Settings, identity: &Identity) -> Hello {
     let address = settings
         .network

@@ -1,5 +1,5 @@
-//! What the agent must not forget: life, roster, founding, when clocks differed, who owns the backups. One JSON file
-//! each in the state directory, written before anything rests on it.
+//! The agent's persistent state: lifecycle, roster, founding, periods of clock skew, and backup ownership. One JSON
+//! file each in the state directory, written before anything rests on it.
 //!
 //! Must not decide anything; certificates and tokens are `trust`'s.
 
@@ -42,12 +42,12 @@ impl Store {
         durable::write_json(&self.file("format.json"), &format)
     }
 
-    /// This node's life; the default for a new node.
+    /// Loads the lifecycle; the default for a new node.
     pub fn lifecycle(&self) -> Result<Lifecycle, DurableError> {
         Ok(durable::read_json(&self.file("life.json"))?.unwrap_or_default())
     }
 
-    /// Stores this node's life.
+    /// Stores the lifecycle.
     pub fn set_lifecycle(&self, lifecycle: &Lifecycle) -> Result<(), DurableError> {
         durable::write_json(&self.file("life.json"), lifecycle)
     }
@@ -134,7 +134,7 @@ impl Store {
         }
     }
 
-    /// Who owned the backups; nothing for a new node.
+    /// Loads the backup state; empty for a new node.
     pub fn backup(&self) -> Result<BackupMemory, DurableError> {
         Ok(durable::read_json(&self.file("backup.json"))?.unwrap_or_default())
     }

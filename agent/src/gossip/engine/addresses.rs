@@ -1,7 +1,7 @@
-//! Whose an address is, when it changed hands.
+//! Tracks the owner of an address that has passed to another node.
 //!
-//! foca keeps one identity an address and orders identities by a rule that knows nothing of time;
-//! a machine made anew has the address of the one it replaces and a lower generation.
+//! foca keeps one identity for each address, and orders identities regardless of time. A replacement machine has the
+//! same address and a lower generation.
 
 use super::{Engine, GossipError};
 use crate::gossip::member::{GossipMember, Liveness};
@@ -21,10 +21,9 @@ impl Engine {
             .is_some_and(|entry| entry.id().node == member.node && !member.displaces(entry.id()))
     }
 
-    /// Makes room for `newcomer` if its address belonged to somebody else, and says whether it
-    /// may be heard. Generations of different nodes can't be compared, so the old holder of an
-    /// address that changed hands must be known down first. [A machine made anew has the address
-    /// of the one it replaces, and a lower generation: it would be refused for a day.]
+    /// Makes room for `newcomer` if its address belonged to somebody else, and says whether it may be heard.
+    /// Generations of different nodes can't be compared, so an address's old holder must be known to be down first.
+    /// Otherwise a replacement, which has a lower generation, would be refused for a day.
     pub(super) fn admit(
         &mut self,
         now: Mono,

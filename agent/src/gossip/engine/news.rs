@@ -1,4 +1,4 @@
-//! What follows from a step of foca: packets to send, timers to keep, news to report and to pass on.
+//! The effects of a step of foca: packets to send, timers to keep, news to report and to pass on.
 
 use super::{Engine, GossipOutput};
 use crate::gossip::member::GossipMember;

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// How many members are announced to at one look. Enough for a heal in seconds, and no burst.
+/// The maximum number of announcements in one round. Enough for a heal in seconds, and no burst.
 const ANNOUNCED_AT_ONCE_MAX: usize = 4;
 
 impl Engine {

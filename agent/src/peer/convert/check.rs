@@ -1,4 +1,4 @@
-//! What members ask one another about rows that may differ.
+//! Converts the messages of the row check.
 
 use super::compare::{TABLE_BYTES_MAX, decode_key, encode_key};
 use super::{

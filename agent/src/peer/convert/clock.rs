@@ -1,4 +1,4 @@
-//! What a record says of clocks.
+//! Converts the clock readings in a record.
 
 use super::{Decoded, decode_node, encode_node, invalid_field, require_field};
 use pgaa_core::clock::{ClockCause, ClockReading, ClockSource, ClockVerdict, PairReading};

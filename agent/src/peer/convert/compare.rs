@@ -1,4 +1,4 @@
-//! What members ask one another to compare rows.
+//! Converts the messages of table comparisons.
 
 use super::{
     Decoded, TEXT_BYTES_MAX, decode_enum, decode_node, encode_node, invalid_field, limit_count,

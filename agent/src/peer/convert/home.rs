@@ -1,4 +1,4 @@
-//! What members say to one another of the home's lease.
+//! Converts the messages of the home's lease.
 
 use super::{Decoded, decode_node, encode_node, invalid_field, limit_count, require_field};
 use crate::config::WriteMode;

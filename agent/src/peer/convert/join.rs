@@ -1,4 +1,4 @@
-//! What a joiner and a member say to one another: leases and steps.
+//! Converts the messages of a join: leases and steps.
 
 use super::roster::{decode_roster, encode_roster};
 use super::{
@@ -158,7 +158,7 @@ pub(in crate::peer) fn encode_step_request(request: &StepRequest) -> wire::JoinS
     }
 }
 
-/// What came of a step.
+/// Decodes a step's result.
 pub(in crate::peer) fn decode_step_answer(reply: wire::JoinStepReply) -> Decoded<StepAnswer> {
     Ok(match require_field("step.reply", reply.reply)? {
         Reply::Done(_) => StepAnswer::Done,
@@ -180,7 +180,7 @@ pub(in crate::peer) fn decode_step_answer(reply: wire::JoinStepReply) -> Decoded
     })
 }
 
-/// What came of a step, for the wire.
+/// Encodes a step's result.
 pub(in crate::peer) fn encode_step_answer(answer: &StepAnswer) -> wire::JoinStepReply {
     let reply = match answer {
         StepAnswer::Done => Reply::Done(wire::StepDone {}),
@@ -221,7 +221,7 @@ fn decode_words<T: FromIterator<String>>(field: &'static str, list: Vec<String>)
         .collect()
 }
 
-/// What a server is like.
+/// Decodes a server's facts.
 fn decode_facts(told: wire::ServerFacts) -> Decoded<ServerFacts> {
     Ok(ServerFacts {
         version_num: told.version_num,

@@ -1,4 +1,4 @@
-//! What members ask one another about tables without a key. The size of a message bounds its lists.
+//! Converts the messages about tables without a key. The size of a message bounds its lists.
 
 use super::check::{decode_values, encode_values};
 use super::{Decoded, SHORT_BYTES_MAX, decode_text, invalid_field, require_field};

@@ -1,4 +1,4 @@
-//! New keys on their way between members.
+//! Converts the messages that carry new keys.
 
 use super::pairing::{decode_keyring, encode_keyring};
 use super::{Decoded, invalid_field, require_field};

@@ -1,4 +1,4 @@
-//! What members say to one another of who belongs to the cluster.
+//! Converts the messages of membership changes.
 
 use super::config::{decode_mesh_config, encode_mesh_config};
 use super::record::{decode_key, encode_key};

@@ -65,7 +65,7 @@ pub(in crate::peer) fn encode_catalog(catalog: &CatalogAnswer) -> wire::CatalogR
     }
 }
 
-/// What a node says of the process that speaks for it, if it says anything.
+/// Decodes a node's claim about its process, if there is one.
 pub(in crate::peer) fn decode_claim(request: wire::VouchRequest) -> Decoded<Option<ProcessClaim>> {
     let claim = request.claim.map(|claim| {
         Ok(ProcessClaim {

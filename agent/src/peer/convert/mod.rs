@@ -1,7 +1,7 @@
 //! Between the wire and the types of the program: the only way in, with every field checked.
 //!
-//! What we encode is cut to the bounds that are checked when decoding, so that a long text of
-//! ours never makes a peer refuse a whole roster.
+//! Encoding truncates to the bounds that are checked when decoding, so that a long text of ours never makes a peer
+//! refuse a whole roster.
 
 mod check;
 mod clock;
@@ -73,9 +73,9 @@ const SHORT_BYTES_MAX: usize = 64;
 #[derive(Debug, Error, Clone, PartialEq, Eq)]
 #[error("the peer's message is not understood: {field} {problem}; do both run the same version?")]
 pub struct BadMessage {
-    /// Which field.
+    /// The field's name.
     pub field: &'static str,
-    /// What is wrong with it.
+    /// The problem's description.
     pub problem: &'static str,
 }
 

@@ -1,4 +1,4 @@
-//! What members say to one another of the schema lease.
+//! Converts the messages of the schema lease.
 
 use super::{Decoded, decode_node, encode_node, invalid_field, limit_count};
 use pgaa_core::ids::NodeId;

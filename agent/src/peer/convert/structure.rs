@@ -1,5 +1,5 @@
-//! What members ask one another to compare structures. Names and definitions are the users': they
-//! may hold any character, and are made harmless where they are shown.
+//! Converts the messages of schema comparisons. Names and definitions are the users': they may hold any character, and
+//! are made harmless where they are shown.
 
 use super::compare::TABLE_BYTES_MAX;
 use super::{COUNT_MAX, Decoded, invalid_field, limit_count, require_field};

@@ -1,4 +1,4 @@
-//! What members tell one another of join tokens.
+//! Converts the messages that share join tokens.
 
 use super::{Decoded, decode_node, encode_node, invalid_field, limit_count};
 use crate::trust::{Secret, TokenEntry, TokenId};

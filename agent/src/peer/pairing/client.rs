@@ -83,7 +83,7 @@ impl PairingClient {
             exporter: connection.exporter,
         };
         let lost = |_: tonic::Status| PairingError::Lost(address);
-        // Whoever answers at a seed's address may be anybody.
+        // The peer at a seed's address is untrusted.
         let allowance = Allowance::unproven();
         let channel = single_use(connection, allowance.clone())
             .await
@@ -128,7 +128,7 @@ impl PairingClient {
         }
     }
 
-    /// Who the server says it is. It has proven nothing yet; the proof covers what is used.
+    /// Checks the identity that the server claims. It has proven nothing yet; the proof covers what is used.
     fn check_start(&self, address: SocketAddr, start: wire::Start) -> Result<NodeId, PairingError> {
         let server = convert::decode_node("start.node", &start.node)?;
         if start.protocol != PROTOCOL {
@@ -167,7 +167,7 @@ impl PairingClient {
     }
 }
 
-/// What this side of the connection saw.
+/// The server's identity, as this end of the connection saw it.
 struct ServerIdentity {
     server_certificate: Fingerprint,
     exporter: [u8; 32],

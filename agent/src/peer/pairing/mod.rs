@@ -52,7 +52,7 @@ pub enum PairingError {
     /// The other side says no.
     #[error("{address} refuses: {refusal}")]
     Refused {
-        /// Who.
+        /// The peer's address.
         address: SocketAddr,
         /// Why.
         refusal: Refusal,

@@ -1,4 +1,4 @@
-//! What a pairing's proofs are made of.
+//! The construction of a pairing's proofs.
 //!
 //! Pure: the same inputs give the same proof.
 
@@ -7,7 +7,7 @@ use crate::trust::{Fingerprint, Secret, TokenId};
 use pgaa_core::ids::{Name, NodeId};
 use ring::hmac;
 
-/// Who proves: each direction has a label of its own, so that no proof can be sent back.
+/// The proving side. Each has its own label, so that a proof can't be reflected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Direction {
     ClientProves,

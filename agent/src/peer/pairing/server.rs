@@ -46,14 +46,14 @@ impl wire::pairing_server::Pairing for Pairing {
         }
         let (send, frames) = mpsc::channel(2);
         let questions = request.into_inner();
-        // The answers are a stream that must be returned before the conversation goes on; its
-        // life is bounded by the time-out, its number by the listener.
+        // The stream of answers must be returned before the exchange continues. The timeout bounds its duration, and
+        // the listener the number of streams.
         tokio::spawn(self.clone().converse(info, questions, send));
         Ok(Response::new(ReceiverStream::new(frames)))
     }
 }
 
-/// What the client said of itself, checked.
+/// The client's validated claim about itself.
 struct PairingClaimant {
     node: NodeId,
     cluster_name: Name,
@@ -131,7 +131,7 @@ impl Pairing {
         send_frame(send, Frame::Answer(convert::encode_answer(&answer))).await
     }
 
-    /// What anybody who connects is told.
+    /// The first message to any client.
     fn start(&self) -> wire::Start {
         wire::Start {
             protocol: PROTOCOL,
@@ -254,7 +254,7 @@ impl Pairing {
     }
 }
 
-/// For which node a question speaks. Whom a decree may come from is the host's to say.
+/// For which node a question speaks. The host decides which senders of a decree are allowed.
 fn speaks_for(request: &PairingQuestion) -> Option<NodeId> {
     match request {
         PairingQuestion::Founding(Question::ReleasePromise { candidate, .. }) => Some(*candidate),

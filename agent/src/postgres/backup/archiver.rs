@@ -1,4 +1,4 @@
-//! What the server's archiver does, and what waits for it; and the end of a command that it waits for.
+//! Observes the server's archiver and its backlog, and ends a hanging archive command.
 
 use super::Archive;
 use crate::postgres::client::purpose::Purpose;
@@ -10,7 +10,7 @@ use pgaa_core::time::Wall;
 use std::fs;
 
 impl Archive {
-    /// Looks at the archiver.
+    /// Reads the archiver's state.
     pub async fn observe_archiver(&self) -> Result<ArchiverFacts, SqlError> {
         let sql = sql!("archiver");
         let row = self.pool.pooled(Purpose::Observe).row(&sql, &[]).await?;

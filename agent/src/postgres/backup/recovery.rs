@@ -1,5 +1,4 @@
-//! What a restored server and the live one beside it are asked about WAL: has it recovered, is the
-//! segment archived.
+//! Queries about WAL during a restore: has the copy recovered, and has the live server archived a segment?
 //!
 //! Must not know what is restored, and why.
 
@@ -9,7 +8,7 @@ use crate::postgres::client::session::ServerAddress;
 use crate::postgres::client::session::{Session, Sql, SqlError, column, sql};
 use pgaa_core::time::Wall;
 
-/// What a server that is being recovered says.
+/// The progress of a recovering server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RecoveryProgress {
     /// It takes connections: it has reached what it was to be recovered to. With the time of the

@@ -1,4 +1,4 @@
-//! What turns a dump of the mesh's database into one for a server without pgaa.
+//! The statements that turn a dump of the mesh's database into one for a server without pgaa.
 
 use super::Archive;
 use crate::postgres::client::purpose::Purpose;

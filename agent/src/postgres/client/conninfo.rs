@@ -22,7 +22,7 @@ pub struct BadConninfo {
 /// How another node's server is reached.
 #[derive(Debug, Clone, Copy)]
 pub struct Remote<'a> {
-    /// Which node; its certificate must carry `<uuid>.pgaa`.
+    /// The peer's node; its certificate must carry `<uuid>.pgaa`.
     pub node: NodeId,
     /// Where its PostgreSQL listens.
     pub address: SocketAddr,
@@ -30,9 +30,9 @@ pub struct Remote<'a> {
     pub database: &'a str,
     /// The role that logs in, by certificate.
     pub role: &'a str,
-    /// Our certificate; libpq reads it anew for each connection.
+    /// Our certificate, which libpq reads for each connection.
     pub cert: &'a Path,
-    /// Its key.
+    /// The certificate's private key.
     pub key: &'a Path,
     /// The authority that signed the other node's certificate.
     pub ca: &'a Path,

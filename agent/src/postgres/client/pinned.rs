@@ -17,7 +17,7 @@ const PINNED: &[(&str, &str)] = &[
     // ALTER DATABASE ... SET role makes a session somebody else's.
     ("role", "none"),
     ("session_replication_role", "origin"),
-    // What the agent changes in the schema is this node's own business (functions/capture/).
+    // The agent's own schema changes are not replicated (functions/capture/).
     ("pgaa.replicate_schema", "off"),
     AGENT_SESSION,
     // A table that was replaced by a view between two statements: the view's functions would run as

@@ -1,11 +1,10 @@
-//! What a session is for: how patient it is, and how the server is to behave in it. Must not know
-//! who asks.
+//! The purposes of sessions, with their timeouts and server settings. Must not know who asks.
 
 use super::pinned::{self, VIEWS_TOO, WAITS_FOR_NOBODY};
 use super::session::APPLICATION_NAME;
 use std::time::Duration;
 
-/// What a session is for, which decides how patient it is.
+/// A session's purpose, which determines its timeouts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::postgres) enum Purpose {
     /// Observing: must never wait for somebody's lock.
@@ -107,7 +106,7 @@ impl Purpose {
         }
     }
 
-    /// What `pg_stat_activity` shows.
+    /// The name in `pg_stat_activity`.
     pub(in crate::postgres) fn application_name(self) -> &'static str {
         match self {
             // The function pgaa.wake_schema_lease() finds it by this.
@@ -131,8 +130,8 @@ impl Purpose {
         }
     }
 
-    /// How long an answer is awaited: a little longer than the server's own time-out, so that
-    /// only a server that hangs altogether is given up from here.
+    /// The client's timeout. It is a little longer than the server's, and so only ends the wait for a server that
+    /// hangs.
     pub(in crate::postgres) fn client_timeout(self) -> Duration {
         match self {
             Purpose::Copy | Purpose::Trial | Purpose::CompareWhole => COPY_TIMEOUT,

@@ -65,7 +65,7 @@ pub enum SqlError {
     Unreachable {
         /// Socket and database.
         address: String,
-        /// What the driver says.
+        /// The driver's error.
         source: tokio_postgres::Error,
     },
     /// The server accepts connections, but not ours.
@@ -95,9 +95,9 @@ pub enum SqlError {
         sqlstate: String,
         /// The server's words.
         message: String,
-        /// Its detail.
+        /// The error's detail.
         detail: Option<String>,
-        /// Its hint.
+        /// The server's hint.
         hint: Option<String>,
     },
     /// The connection broke; whether the statement was done isn't known.
@@ -105,7 +105,7 @@ pub enum SqlError {
     Lost {
         /// The statement.
         what: &'static str,
-        /// What the driver says.
+        /// The driver's error.
         source: tokio_postgres::Error,
     },
     /// A newer agent has migrated the database.
@@ -124,7 +124,7 @@ pub enum SqlError {
     Unexpected {
         /// The statement or step.
         what: &'static str,
-        /// What was found, and what to do next.
+        /// The problem, and the next step.
         found: String,
     },
 }
@@ -220,7 +220,7 @@ fn is_transient_class(sqlstate: &str) -> bool {
 pub struct ServerAddress {
     /// Directory of its Unix socket.
     pub socket_dir: PathBuf,
-    /// Its port, which is part of the socket's name.
+    /// The port, which is part of the socket's name.
     pub port: u16,
     /// The role.
     pub role: String,
@@ -327,7 +327,7 @@ impl Session {
         })
     }
 
-    /// What it is for.
+    /// The session's purpose.
     pub(in crate::postgres) fn purpose(&self) -> Purpose {
         self.purpose
     }

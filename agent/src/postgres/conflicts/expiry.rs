@@ -12,7 +12,7 @@ const CONFLICTS_MAX: i64 = 200_000;
 /// Rows of each table in one transaction.
 const BATCH: i64 = 10_000;
 
-/// What is removed, beside conflicts.
+/// The entries that expire together with conflicts.
 #[derive(Debug, Clone, Copy)]
 pub struct Expiry {
     /// Younger entries stay.
@@ -28,11 +28,11 @@ pub struct Expiry {
 /// How many entries were removed.
 #[derive(Debug, Clone, Copy, Default, Serialize)]
 pub struct Expired {
-    /// Of `pgaa.conflict_history`.
+    /// The count in `pgaa.conflict_history`.
     pub conflicts: i64,
-    /// Of `pgaa.repairs`.
+    /// The count in `pgaa.repairs`.
     pub repairs: i64,
-    /// Of `pgaa.incident`.
+    /// The count in `pgaa.incident`.
     pub incidents: i64,
 }
 

@@ -13,7 +13,7 @@ use uuid::Uuid;
 /// An origin and whose it is.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OriginFacts {
-    /// Its number here.
+    /// The number here.
     pub number: u32,
     /// The name that its node has in pglogical, while there is a subscription.
     pub pglogical_node: Option<String>,
@@ -21,22 +21,22 @@ pub struct OriginFacts {
     pub kept: Option<NodeId>,
 }
 
-/// Which conflicts are asked for.
+/// The selection of conflicts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConflictFilter {
     /// Since then.
     pub since: Wall,
-    /// Of this table.
+    /// The table to select.
     pub table: Option<String>,
     /// Between these nodes.
     pub pair: Option<(NodeId, NodeId)>,
     /// This node's name.
     pub me: String,
-    /// So many single ones.
+    /// The maximum number of listed conflicts.
     pub limit: u32,
 }
 
-/// What is told of them.
+/// The selected conflicts and their counts.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ConflictSummary {
     /// How many.
@@ -48,7 +48,7 @@ pub struct ConflictSummary {
 }
 
 impl Conflicts {
-    /// Which origins there are.
+    /// Lists the replication origins.
     pub async fn origins(&self) -> Result<Vec<OriginFacts>, SqlError> {
         let sql = sql!("conflict_origins");
         let rows = self.pool.pooled(Purpose::Observe).rows(&sql, &[]).await?;
@@ -131,7 +131,7 @@ impl Conflicts {
         rows.iter().map(one).collect()
     }
 
-    /// What there is to tell.
+    /// Reads the selected conflicts and their counts.
     pub async fn conflicts(&self, wanted: &ConflictFilter) -> Result<ConflictSummary, SqlError> {
         let session = self.pool.take(Purpose::Record).await?;
         let (one, other) = wanted.pair.map(|(one, other)| (one.0, other.0)).unzip();

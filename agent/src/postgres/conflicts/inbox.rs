@@ -1,4 +1,4 @@
-//! What the server module leaves for the agent: the entries of `pgaa.conflict_inbox`, and the errors of apply workers.
+//! The server module's messages to the agent: the entries of `pgaa.conflict_inbox`, and the errors of apply workers.
 //!
 //! Must not know what is done about either.
 
@@ -15,7 +15,7 @@ use serde::Serialize;
 /// Entries that one transaction takes.
 const BATCH: i64 = 2_000;
 
-/// What the module has now.
+/// The module's pending messages.
 #[derive(Debug)]
 pub struct ModuleNews {
     /// Is the inbox not empty?
@@ -24,10 +24,10 @@ pub struct ModuleNews {
     pub failures: Option<Vec<WorkerFailure>>,
 }
 
-/// What only the agent knows about the entries.
+/// The context that only the agent can add to the entries.
 #[derive(Debug, Serialize)]
 pub struct InboxContext {
-    /// Whose the origins are; 0 is this node.
+    /// The node of each origin; 0 is this node.
     pub nodes: Vec<OriginOwner>,
     /// When clocks were too far apart.
     pub distrust: Vec<Period>,
@@ -46,11 +46,11 @@ pub struct OriginOwner {
     pub origin: u32,
     /// The node.
     pub node: NodeId,
-    /// Its name.
+    /// The name.
     pub name: String,
 }
 
-/// What was taken from the inbox.
+/// The entries that were taken from the inbox.
 #[derive(Debug)]
 pub struct InboxBatch {
     /// May more be left?
@@ -63,9 +63,9 @@ pub struct InboxBatch {
     pub has_undecided: bool,
     /// Were all tables queued, after a time in which no conflicts were recorded?
     pub had_gap: bool,
-    /// Which changes the workers have refused, in words.
+    /// Descriptions of the changes that workers have refused.
     pub refused: Option<String>,
-    /// Which tables they could not truncate, in words.
+    /// Descriptions of the tables that workers could not truncate.
     pub emptied: Option<String>,
 }
 

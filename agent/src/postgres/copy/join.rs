@@ -1,4 +1,4 @@
-//! What a join needs of the local server, on the joiner and on its source.
+//! A join's operations on the local server, on the joiner and on its source.
 //!
 //! Must not know the protocol: `daemon::join` does.
 
@@ -15,13 +15,13 @@ use tokio::time::sleep;
 use tokio_postgres::types::PgLsn;
 use uuid::Uuid;
 
-/// Between two looks at whether a worker has gone.
+/// The interval of the check whether a worker has exited.
 const POLL_PERIOD: Duration = Duration::from_millis(5);
 
 /// How long a worker may take to go after it was told to.
 const GONE_WITHIN: Duration = Duration::from_secs(30);
 
-/// Transactions of this age and above, seconds, are told to a joiner: its slots wait for them.
+/// The age in seconds from which transactions are reported to a joiner, whose slots wait for them.
 const BLOCKER_AGE_S: f64 = 60.0;
 
 fn to_lsn(position: PgLsn) -> Lsn {
@@ -29,7 +29,7 @@ fn to_lsn(position: PgLsn) -> Lsn {
 }
 
 impl Copier {
-    /// What a join asks of this server, as a joiner's or as a member's.
+    /// Reads the local server's facts, as a joiner or as a member.
     pub async fn join_facts(&self, joins: bool) -> Result<ServerFacts, SqlError> {
         // It takes seconds with thousands of tables.
         let session = self.pool.take(Purpose::Long).await?;
@@ -304,7 +304,7 @@ impl Copier {
     /// epoch, which is returned, and knows nothing of what was deleted before. Its edges must be
     /// gone. Not idempotent: each call mints another.
     pub async fn renew_epoch(&self) -> Result<DataEpoch, SqlError> {
-        // What it has deleted while it was set apart must be nobody's word about a row.
+        // Deletes from the time of the quarantine must not decide a repair.
         let _nobody_reads = self.rows.delete_counters.lock().await;
         let session = self.pool.take(Purpose::Long).await?;
         session.begin().await?;
@@ -360,7 +360,7 @@ impl Copier {
         )
     }
 
-    /// Empties the database of the user's schemas, before a copy begins anew.
+    /// Drops the user's schemas, before a copy starts over.
     pub async fn drop_user_objects(&self) -> Result<(), SqlError> {
         let session = self.pool.take(Purpose::Long).await?;
         session.begin().await?;

@@ -1,5 +1,5 @@
-//! What ordinary roles may do: in pglogical's schema and in ours nothing but what a DROP needs; in their
-//! own tables nothing that other nodes would run as superuser.
+//! The rights of ordinary roles: in pglogical's schema and in ours nothing but what a DROP needs; in their own tables
+//! nothing that other nodes would run as superuser.
 //!
 //! Must not touch the privileges of anything else.
 
@@ -56,8 +56,8 @@ impl Ddl {
         Ok(loaded.is_some())
     }
 
-    /// What other nodes run as superuser although ordinary roles have defined it, for people; nothing
-    /// where the owners of tables are trusted. Refused since the agent is here, but not undone.
+    /// Lists ordinary roles' code that other nodes run as superuser; empty if the owners of tables are trusted. Refused
+    /// since the agent is here, but not undone.
     pub(in crate::postgres) async fn untrusted_code(
         &self,
         session: &Session,

@@ -17,11 +17,11 @@ pub struct PastChange {
     pub at: String,
     /// Where.
     pub node: NodeId,
-    /// Its number among the changes of that node.
+    /// The number among the changes of that node.
     pub number: i64,
     /// By which role.
     pub author: String,
-    /// What.
+    /// The statement's text.
     pub statement: String,
 }
 
@@ -46,7 +46,7 @@ impl Ddl {
         rows.iter().map(one).collect()
     }
 
-    /// What this database has that can't be replicated as well as the rest, each with what helps.
+    /// Lists the objects whose replication is limited, each with a remedy.
     pub async fn check_schema(&self) -> Result<Vec<(String, String)>, SqlError> {
         let session = self.pool.take(Purpose::Long).await?;
         let sql = sql!("schema_check");

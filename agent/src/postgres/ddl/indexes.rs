@@ -12,7 +12,7 @@ struct AwaitedIndex {
     node: Uuid,
     number: i64,
     author: String,
-    /// Those of its author, as `name=value`.
+    /// The author's settings, as `name=value`.
     settings: Vec<String>,
     statement: String,
 }

@@ -10,7 +10,7 @@ use pgaa_core::ids::{NodeId, Ordinal};
 use pgaa_core::schema::lease::Term;
 use std::collections::BTreeMap;
 
-/// What the database shows of the lease.
+/// The lease's state in the database.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LeaseObservation {
     /// Does a transaction wait for it?
@@ -52,7 +52,7 @@ impl Ddl {
         Ok(LeaseListener(self.pool.open(Purpose::Bell).await?))
     }
 
-    /// Who uses the lease, or needs it, and which end marks of `holders` are here.
+    /// Reads which sessions use or need the lease, and which end marks of `holders` are here.
     pub async fn observe_schema_lease(
         &self,
         holders: &[Ordinal],
@@ -146,7 +146,7 @@ impl Ddl {
         Ok(())
     }
 
-    /// Who uses the lease here, for people.
+    /// A description of the local sessions that use the lease.
     pub async fn schema_lease_users(&self) -> Result<Vec<String>, SqlError> {
         let users = self
             .pool

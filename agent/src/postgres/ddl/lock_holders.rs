@@ -34,7 +34,8 @@ impl LockHolder {
 }
 
 impl Ddl {
-    /// Those that there are now. A change waits for a lock for three seconds at a time, and shows none in between.
+    /// Lists the current lock holders. A change waits for a lock for three seconds at a time, and shows none in
+    /// between.
     pub async fn lock_holders(&self) -> Result<Vec<LockHolder>, SqlError> {
         let sql = sql!("lock_holders");
         let rows = self.pool.pooled(Purpose::Observe).rows(&sql, &[]).await?;

@@ -1,4 +1,4 @@
-//! Which schema changes this node and others have run, and in which order (`schema/functions/apply/order.sql`).
+//! The schema changes that this node and others have run, and their order (`schema/functions/apply/order.sql`).
 //!
 //! Must not know what follows from it.
 
@@ -21,14 +21,14 @@ fn parse_progress(json: &str) -> anyhow::Result<SchemaProgress> {
 }
 
 impl Source {
-    /// Which schema changes this server has run.
+    /// Reads which schema changes this server has run.
     pub async fn schema_progress(&self) -> anyhow::Result<SchemaProgress> {
         parse_progress(&self.query_text(sql!("schema_progress").text).await?)
     }
 }
 
 impl Ddl {
-    /// Which schema changes this server has run.
+    /// Reads which schema changes this server has run.
     pub async fn schema_progress(&self) -> anyhow::Result<SchemaProgress> {
         let sql = sql!("schema_progress");
         let row = self.pool.pooled(Purpose::Observe).row(&sql, &[]).await?;

@@ -12,7 +12,7 @@ use pgaa_core::observed::RoleFacts;
 use std::sync::atomic::Ordering;
 
 impl Ddl {
-    /// What there is to do about roles.
+    /// Reads the pending work on roles.
     pub(in crate::postgres) async fn roles(
         &self,
         session: &Session,

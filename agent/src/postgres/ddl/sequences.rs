@@ -28,7 +28,7 @@ pub(in crate::postgres) struct KeySequence {
 }
 
 impl KeySequence {
-    /// What is wrong with it: two nodes would give the same value, or few are left.
+    /// The sequence's problem: two nodes would give the same value, or few are left.
     pub(in crate::postgres) fn problem(&self) -> Option<SequenceFacts> {
         let left = self.last.saturating_sub(self.given);
         let few = left < self.last.saturating_sub(self.first) / FEW;
@@ -107,7 +107,7 @@ async fn read_states(session: &Session, oids: &Vec<u32>) -> Result<BTreeMap<u32,
     Ok(states)
 }
 
-/// What was done, or would be done, about one sequence.
+/// The applied or planned fix of one sequence.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SequenceFix {
     /// "schema.sequence", quoted where needed.
@@ -122,14 +122,14 @@ pub struct SequenceFix {
     pub ranged: bool,
 }
 
-/// What a periodic check finds.
+/// The result of a periodic check.
 #[derive(Debug, Default)]
 pub struct SequenceCheck {
     /// Identifies the WAL senders that have all positions of this node.
     pub senders: String,
     /// The sequences of which this node has few values left.
     pub ending: Vec<String>,
-    /// Those of which two members have the same range.
+    /// The sequences in which two members have the same range.
     pub overlapping: Vec<String>,
 }
 

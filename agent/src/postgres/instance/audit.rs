@@ -47,7 +47,7 @@ pub struct FileRow {
     pub error: Option<String>,
 }
 
-/// What the comparison shows.
+/// The result of comparing the settings with the required ones.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Audit {
     /// Settings that aren't as needed, and that no restart alone corrects, by name.

@@ -11,7 +11,7 @@ use thiserror::Error;
 /// PostgreSQL's own limit for files that include one another (`CONF_FILE_MAX_DEPTH`).
 const DEPTH_MAX: usize = 10;
 
-/// What a file says about one setting.
+/// One assignment in a configuration file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Assigned {
     /// The value, without quotes.
@@ -42,7 +42,7 @@ pub enum ConfError {
     /// The file system refused.
     #[error("cannot read {}", path.display())]
     Read {
-        /// Which file or directory.
+        /// The path concerned.
         path: PathBuf,
         /// Why not.
         source: io::Error,
@@ -50,7 +50,7 @@ pub enum ConfError {
     /// Files include one another without end.
     #[error("{} is included more than {DEPTH_MAX} levels deep", path.display())]
     Depth {
-        /// Which file.
+        /// The file's path.
         path: PathBuf,
     },
 }
@@ -79,7 +79,7 @@ impl Files {
         self.read.iter().any(|read| read == path)
     }
 
-    /// What holds in the end for each setting, as if `ours` weren't there.
+    /// The effective value of each setting, ignoring the file `ours`.
     #[must_use]
     pub fn foreign(&self, ours: &Path) -> BTreeMap<String, Assigned> {
         let others = self
@@ -89,7 +89,7 @@ impl Files {
         others.cloned().collect()
     }
 
-    /// What holds in the end for each setting.
+    /// The effective value of each setting.
     #[must_use]
     pub fn effective(&self) -> BTreeMap<String, Assigned> {
         self.lines.iter().cloned().collect()

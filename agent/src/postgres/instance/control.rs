@@ -1,4 +1,4 @@
-//! What the running server is told to do as a whole.
+//! Commands to the running server as a whole.
 
 use super::audit::{self, Audit, FileRow, SettingRow};
 use super::required::RequiredSettings;
@@ -112,7 +112,7 @@ impl Instance {
             .map(drop)
     }
 
-    /// What a restored database has of them.
+    /// Reads the mesh's settings from a restored database.
     pub async fn stored_mesh_config(&self) -> Result<Option<String>, SqlError> {
         let sql = sql!("mesh_config");
         column(

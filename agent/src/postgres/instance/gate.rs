@@ -38,14 +38,14 @@ pub enum GateError {
     /// Nothing was written, because the file can't be understood or a name can't be spelled.
     #[error("{} is left as it is", path.display())]
     Refused {
-        /// Which file.
+        /// The file's path.
         path: PathBuf,
         /// Why.
         source: HbaError,
     },
 }
 
-/// Which files were changed.
+/// The files that were changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ChangedFiles {
     /// pg_hba.conf
@@ -87,12 +87,12 @@ impl AccessFiles {
     }
 }
 
-/// What the two files say now.
+/// The current rules of the two files.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AccessRules {
     /// The gate; `None` when our block was never written.
     pub gate: Option<Gate>,
-    /// Who is let in by certificate.
+    /// The members that may log in by certificate.
     pub members: BTreeSet<NodeId>,
 }
 

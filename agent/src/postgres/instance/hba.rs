@@ -19,11 +19,11 @@ const BLOCKED_MARKER: &str = "# gate: shut";
 pub enum Gate {
     /// Only the local superuser and the mesh itself.
     Closed,
-    /// Whoever the operator's own lines admit.
+    /// The operator's own lines decide who connects.
     Open,
 }
 
-/// Who the lines are about.
+/// The database and roles that the lines apply to.
 #[derive(Debug, Clone, Copy)]
 pub struct HbaSubjects<'a> {
     /// The mesh's database.
@@ -99,7 +99,7 @@ pub fn gate_lines(gate: Gate, who: HbaSubjects<'_>, local_login: bool) -> Result
     Ok(lines.join("\n") + "\n")
 }
 
-/// Which gate the file holds; `None` when it holds none of ours.
+/// The gate's state in the file; `None` without our block.
 pub fn gate_of(existing: &[u8]) -> Result<Option<Gate>, BlockError> {
     let Some(lines) = block::block_lines(existing)? else {
         return Ok(None);

@@ -29,10 +29,10 @@ pub struct FailedStart {
     pub error: String,
 }
 
-/// What the files said when a server started.
+/// The parameters with which a server has started.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WorkingParameters {
-    /// Which start of the server.
+    /// The identity of that server's run.
     pub postmaster: String,
     /// The values.
     pub values: Parameters,
@@ -65,7 +65,7 @@ pub fn forget_failed_start(settings: &Settings) -> Result<(), DurableError> {
     durable::remove(&settings.paths.state_dir.join(FAILED))
 }
 
-/// What goes into our file.
+/// The parameters for our file.
 pub(super) fn usable_parameters(settings: &Settings) -> Result<Parameters, ProvisionError> {
     let mut usable = settings.postgres.parameters.clone();
     if usable.is_empty() {
@@ -147,7 +147,7 @@ pub fn close_attempt(settings: &Settings) -> Result<(), DurableError> {
     durable::remove(&settings.paths.state_dir.join(ATTEMPT))
 }
 
-/// What to take back after a start has failed.
+/// The changes to revert after a failed start.
 pub struct Reversal<'a> {
     /// Only changes of these parameters.
     pub concerns: &'a dyn Fn(&str) -> bool,

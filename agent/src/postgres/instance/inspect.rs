@@ -1,4 +1,4 @@
-//! What pg_hba.conf and pg_ident.conf say, for each look; read again when they look changed.
+//! Caches the rules of pg_hba.conf and pg_ident.conf, and rereads the files when they change.
 //!
 //! Changes nothing. To find the files all of PostgreSQL's configuration has to be read, and the
 //! owner of the cluster looked up: too much for every second.
@@ -33,8 +33,8 @@ struct CachedRules {
     access: AccessRules,
 }
 
-/// What changes when a file is replaced or written to: device, inode, size, and the time of the
-/// last change in seconds and nanoseconds.
+/// The metadata that changes when a file is replaced or written to: device, inode, size, and the time of the last
+/// change in seconds and nanoseconds.
 type Stamp = (u64, u64, u64, i64, i64);
 
 /// `None` where nothing can be told; then nothing counts as unchanged.
@@ -80,8 +80,8 @@ impl Inspector {
     }
 }
 
-/// Finds the files and reads them. The stamps are taken first: a file that changes meanwhile is
-/// read again by the next look.
+/// Finds the files and reads them. The stamps are taken first, so a file that changes meanwhile is read again next
+/// time.
 fn read_access_files(settings: &Settings, now: Mono) -> Result<CachedRules, GateError> {
     let postgres = &settings.postgres;
     Owner::of(&postgres.data_dir)?.run_as(|| {

@@ -39,7 +39,7 @@ impl LayoutKind {
         }
     }
 
-    /// What systemd's template `postgresql@.service` calls it: "15-main".
+    /// The instance name in systemd's template `postgresql@.service`: "15-main".
     #[must_use]
     pub fn instance(&self) -> Option<String> {
         match self {

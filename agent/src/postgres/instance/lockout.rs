@@ -13,7 +13,7 @@ pub struct Lockout {
 }
 
 impl Lockout {
-    /// What `status` says.
+    /// The finding for `status`.
     #[must_use]
     pub fn finding(&self) -> Finding {
         let Lockout { rule, network } = self;

@@ -9,10 +9,10 @@ use pgaa_core::observed::StartObstacle;
 use pgaa_core::server_module::LIBRARIES;
 use std::path::Path;
 
-/// These take effect at a reload, which may not have come yet.
+/// Settings that take effect at a reload, which may not have come yet.
 const ALSO_VITAL: [&str; 2] = ["output_plugin_libraries", "ssl"];
 
-/// What the next start must preserve.
+/// The features that the next start must preserve.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub struct Dependents {
     /// A server by itself needs no network.
@@ -90,7 +90,7 @@ fn overridden_obstacle(item: &Item, line: &Assigned) -> StartObstacle {
     }
 }
 
-/// Who has set a line, for people.
+/// Describes where a line comes from.
 #[must_use]
 pub fn describe_source(line: &Assigned) -> String {
     match line.is_by_alter_system() {

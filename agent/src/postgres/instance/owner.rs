@@ -15,7 +15,7 @@ use std::thread;
 use std::time::Duration;
 use thiserror::Error;
 
-/// How often a child is looked at.
+/// The interval at which a child process is polled.
 const POLL: Duration = Duration::from_millis(10);
 /// How much of a child's output is kept for people, from its end.
 const TAIL_BYTES: usize = 2_000;
@@ -30,9 +30,9 @@ pub enum OwnerError {
     NotOurs {
         /// The data directory.
         path: String,
-        /// Who owns it.
+        /// The directory's owner.
         owner: String,
-        /// Who we are.
+        /// The current user.
         current: String,
     },
     /// PostgreSQL never runs as root.
@@ -65,7 +65,7 @@ pub enum ChildError {
     /// It could not be started.
     #[error("cannot start {program}")]
     Start {
-        /// Which one.
+        /// The program's name.
         program: String,
         /// Why not.
         source: io::Error,
@@ -73,11 +73,11 @@ pub enum ChildError {
     /// It said no.
     #[error("{program} failed ({status}): {output}")]
     Failed {
-        /// Which one.
+        /// The program's name.
         program: String,
-        /// Its exit code or signal, in words.
+        /// The exit code or signal, in words.
         status: String,
-        /// Its exit code; `None` after a signal.
+        /// The exit code; `None` after a signal.
         code: Option<i32>,
         /// The end of what it printed.
         output: String,
@@ -85,7 +85,7 @@ pub enum ChildError {
     /// It took too long and was killed.
     #[error("{program} was not done after {seconds} s: {output}")]
     TimedOut {
-        /// Which one.
+        /// The program's name.
         program: String,
         /// How long it had.
         seconds: u64,

@@ -7,7 +7,7 @@ use std::{fs, io};
 use thiserror::Error;
 use zeroize::Zeroizing;
 
-/// What PostgreSQL stores in place of a password. It has no `Debug`, because it allows guessing offline.
+/// A password's verifier, which PostgreSQL stores instead of it. It has no `Debug`, because it allows guessing offline.
 pub struct Verifier(String);
 
 /// Why a file holds no password.
@@ -53,7 +53,7 @@ impl Verifier {
         }
     }
 
-    /// Its text.
+    /// The text.
     #[must_use]
     pub fn reveal(&self) -> &str {
         &self.0

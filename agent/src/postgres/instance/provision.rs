@@ -55,7 +55,7 @@ pub enum ProvisionError {
     /// A directory can't be made.
     #[error("cannot create {}", path.display())]
     Directory {
-        /// Which one.
+        /// The path concerned.
         path: PathBuf,
         /// Why not.
         source: io::Error,
@@ -74,9 +74,9 @@ pub enum ProvisionError {
     /// A file of the certificate can't be read; a server told to use it would not start.
     #[error("{user} can't read {}: restore it, or remove its directory to have everything in it recreated", path.display())]
     NoCertificate {
-        /// Which file.
+        /// The file's path.
         path: PathBuf,
-        /// Who has to read it.
+        /// The user that has to read it.
         user: String,
     },
     /// PostgreSQL would refuse the key.
@@ -100,7 +100,7 @@ pub enum ProvisionError {
     /// PostgreSQL can't be asked about parameters.
     #[error("a directory in which PostgreSQL checks its parameters can't be prepared")]
     Trial(#[source] io::Error),
-    /// The disk can't be looked at.
+    /// The disk's size can't be read.
     #[error("cannot see how full the disk of {} is", path.display())]
     Disk {
         /// A directory on it.
@@ -120,7 +120,7 @@ fn major_version(bin_dir: &Path) -> String {
     }
 }
 
-/// What was done.
+/// The result of provisioning.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProvisionReport {
     /// Was the cluster made by this run?
@@ -129,9 +129,9 @@ pub struct ProvisionReport {
     pub is_new_node: bool,
     /// The gate now.
     pub gate: Gate,
-    /// What was changed, a sentence each; empty when all was as it should be.
+    /// The changes, one sentence each; empty if none was needed.
     pub done: Vec<String>,
-    /// What is off because the operator configured something else.
+    /// The features that the operator's configuration disables.
     pub notes: Vec<Note>,
 }
 
@@ -285,7 +285,7 @@ pub fn is_provisioned(settings: &Settings) -> bool {
     settings.postgres.config_dir.join(OUR_FILE).exists()
 }
 
-/// What is needed on this server now; for the comparison with what it runs with.
+/// The settings that this server needs now, for the comparison with its running ones.
 pub fn needed_now(settings: &Settings) -> Result<RequiredSettings, ProvisionError> {
     needed_with(settings, &held::usable_parameters(settings)?)
 }
@@ -400,7 +400,7 @@ pub fn wal_disk(data_dir: &Path) -> Result<DiskFacts, ProvisionError> {
     })
 }
 
-/// What the segments take: they are of one size, so that one of them is asked for it.
+/// The total size of the WAL segments. All have the same size, so only one is measured.
 fn wal_bytes(pg_wal: &Path) -> io::Result<u64> {
     let mut count: u64 = 0;
     let mut size = 0;
@@ -514,8 +514,8 @@ fn make_directory(owner: &Owner, path: &Path, mode: u32) -> Result<(), Provision
     Ok(())
 }
 
-/// Sets the gate: as it was on a server that we have set before; else shut where nobody can have
-/// put anything into the server yet, and open where somebody may rely on it.
+/// Keeps an existing gate. A new one blocks client connections on an unused server, and allows them on one that may be
+/// in use.
 fn write_gate(
     settings: &Settings,
     server: &Server,

@@ -45,7 +45,7 @@ pub enum ServerError {
     /// A program failed.
     #[error("PostgreSQL's own program failed{}", log_words(log))]
     Program {
-        /// Which one, and how.
+        /// The failed program and its error.
         source: ChildError,
         /// The end of the server's log, where it has one.
         log: String,
@@ -137,7 +137,7 @@ pub fn restart(settings: &Settings) -> Result<Restart, ServerError> {
 /// One run of the server, as its lock file describes it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Postmaster {
-    /// Its process ID and the time of its start.
+    /// The process ID and the time of its start.
     pub identity: String,
     /// Does it accept connections?
     pub is_ready: bool,

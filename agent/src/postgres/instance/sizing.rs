@@ -48,7 +48,7 @@ pub fn server_memory(settings: &Settings) -> u64 {
     }
 }
 
-/// What the server in `data_dir` may use.
+/// The resources that the server in `data_dir` may use.
 pub fn machine_resources(data_dir: &Path) -> Result<Resources, ProvisionError> {
     Ok(Resources {
         memory_bytes: own_memory(),

@@ -68,7 +68,7 @@ impl<'a> Trial<'a> {
     ) -> Result<Objection, ProvisionError> {
         // A missing library of sessions lets the server start, and refuses every connection.
         let lists = [LIBRARIES, "session_preload_libraries"].map(|name| parameters.get(name));
-        // Those of `local_preload_libraries` must be in the directory `plugins`.
+        // The libraries of `local_preload_libraries` must be in the directory `plugins`.
         let plugins = parameters
             .get("local_preload_libraries")
             .into_iter()
@@ -143,7 +143,7 @@ impl<'a> Trial<'a> {
         Ok(Some(self.messages(&printed, is_of_value)).filter(|it| !it.is_empty()))
     }
 
-    /// What it has printed; as an error if it has failed.
+    /// Runs `postgres`, and returns its output; as an error if it has failed.
     fn postgres(
         &self,
         file: &Path,

@@ -27,10 +27,10 @@ const REPORT_MAX: u64 = 4 << 20;
 /// How much of a statement is shown, characters.
 const STATEMENT_MAX: usize = 120;
 
-/// What a trial has found.
+/// The result of a trial.
 #[derive(Debug, Serialize)]
 pub struct Trial {
-    /// Of this document.
+    /// The version of the JSON format.
     pub schema_version: u32,
     /// The database.
     pub database: String,
@@ -38,20 +38,20 @@ pub struct Trial {
     pub from: u32,
     /// The one that was tried.
     pub to: u32,
-    /// What doesn't work there.
+    /// The problems on the new version.
     pub problems: Vec<TrialProblem>,
 }
 
-/// Something that the version here refuses.
+/// An object that the installed version refuses.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TrialProblem {
-    /// What it is about.
+    /// The object concerned.
     pub object: String,
     /// Why, in PostgreSQL's words.
     pub reason: String,
 }
 
-/// What `upgrade_facts.sql` says.
+/// The result of `upgrade_facts.sql`.
 #[derive(Debug, Deserialize)]
 struct SourceFacts {
     major: u32,
@@ -95,7 +95,7 @@ pub fn try_structure(source: &str) -> anyhow::Result<Trial> {
 impl TrialServer {
     fn prepare(programs: PathBuf) -> anyhow::Result<TrialServer> {
         let directory = tempfile::Builder::new().prefix("pgaa-trial-").tempdir()?;
-        // Whoever may own a new cluster.
+        // Any user that may own a new cluster will do.
         let owner = Owner::of(&directory.path().join("data"))?;
         owner.take_over(directory.path())?;
         Ok(TrialServer {
@@ -249,7 +249,7 @@ impl Drop for TrialServer {
     }
 }
 
-/// What a program has printed says more than its long command line.
+/// Prefers a program's output to its long command line.
 fn prefer_program_output(error: ChildError) -> anyhow::Error {
     if let ChildError::Failed { output, .. } = &error
         && !output.is_empty()

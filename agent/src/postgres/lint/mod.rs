@@ -1,10 +1,10 @@
 //! Reads every SQL text of the agent, and finds what could run code that an ordinary role has
 //! defined. The agent's sessions are a superuser's.
 //!
-//! What is defined in pg_catalog, pglogical and pgaa is a superuser's. So everything is named with
-//! its schema; operators are found through the path that `pinned` sets. Casts are never looked up in
-//! a path: only values and types that are PostgreSQL's own may be cast. A text within a statement is
-//! read as a part of a query that the server writes for tables of users.
+//! The objects in pg_catalog, pglogical and pgaa belong to a superuser. So everything is named with its schema;
+//! operators are found through the path that `pinned` sets. Casts are never looked up in a path: only values and types
+//! that are PostgreSQL's own may be cast. A text within a statement is read as a part of a query that the server writes
+//! for tables of users.
 
 mod rules;
 mod tokens;
@@ -13,7 +13,7 @@ use rules::find_violations;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// What is allowed all the same: the file, the finding, and why.
+/// The exceptions: the file, the finding, and why.
 const ALLOWED: &[(&str, &str, &str)] = &[
     (
         "merge_suggestions.sql",
@@ -167,7 +167,7 @@ const ALLOWED: &[(&str, &str, &str)] = &[
     ),
 ];
 
-/// What opens connections: PostgreSQL's programs, the driver, our own protocol.
+/// The ways to open a connection: PostgreSQL's programs, the driver, our own protocol.
 const CONNECTING: &[&str] = &[
     "Config::new()",
     "NoTls",
@@ -177,7 +177,7 @@ const CONNECTING: &[&str] = &[
     "psql\")",
 ];
 
-/// Who opens connections without the pinned settings, and why.
+/// The files that open connections without the pinned settings, and why.
 const UNPINNED: &[(&str, &str)] = &[
     (
         "postgres/checkup/mod.rs",

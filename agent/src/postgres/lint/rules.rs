@@ -1,4 +1,4 @@
-//! What may stand in a statement of the agent.
+//! The rules for the agent's statements.
 
 use super::tokens::{Lexeme, Token, scan_tokens};
 use std::collections::BTreeSet;
@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 /// Schemas in which only a superuser defines anything.
 const SCHEMAS: &[&str] = &["pg_catalog", "pglogical", "pgaa", "pg_temp"];
 
-/// What looks like a function and is grammar.
+/// Keywords that look like functions.
 const GRAMMAR: &[&str] = &[
     "array", "cast", "coalesce", "exists", "extract", "greatest", "in", "least", "nullif", "row",
     "values",
@@ -49,7 +49,7 @@ const TYPES: &[&str] = &[
     "xid",
 ];
 
-/// What a query that the server writes may cast: these are never of a user's type.
+/// The expressions that a generated query may cast: these are never of a user's type.
 const PLAIN: &[&str] = &["null", "pgaa_is", "pgaa_was", "roident", "text", "xmin"];
 
 /// Functions that look for casts of their values' types, or run SQL that they are given.
@@ -75,10 +75,10 @@ const CASTING: &[&str] = &[
     "ts_stat",
 ];
 
-/// What breaks the rules, in order.
+/// Returns the violations, in order.
 pub(super) fn find_violations(sql: &str) -> Vec<String> {
     let lexemes = scan_tokens(sql);
-    // What columns.sql begins, other files go on with.
+    // Other files continue the statement that columns.sql begins.
     let mut known = BTreeSet::from(["coded", "columns", "dumped"].map(str::to_owned));
     name_queries(&lexemes, &mut known);
     let mut found = Vec::new();

@@ -7,7 +7,7 @@ pub(super) enum Token {
     Word(String),
     /// A string; strings that follow one another are one.
     Text(String),
-    /// What format() puts in: `s` and `I` for SQL, `L` for a literal.
+    /// A placeholder of format(): `s` and `I` for SQL, `L` for a literal.
     Blank(char),
     /// "::"
     Cast,
@@ -67,7 +67,7 @@ fn scan_word(chars: &[char]) -> (Token, usize) {
     (Token::Word(word), length)
 }
 
-/// What stands between two quotes; a doubled one stands for itself.
+/// Scans the text between two quotes; a doubled one stands for itself.
 fn scan_quoted(chars: &[char], quote: char) -> (Token, usize) {
     let (mut text, mut at) = (String::new(), 1);
     while let Some(&c) = chars.get(at) {

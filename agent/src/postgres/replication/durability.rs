@@ -9,7 +9,7 @@ use pgaa_core::ids::Lsn;
 use std::collections::BTreeMap;
 use tokio_postgres::types::PgLsn;
 
-/// What the server shows.
+/// The waiting commits and the confirmations on the server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CommitWaits {
     /// The end of its WAL.

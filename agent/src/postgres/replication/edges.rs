@@ -1,7 +1,7 @@
 //! The building blocks of an edge: local node, slot, origin, subscription, apply worker.
 //!
-//! Each is idempotent, or one transaction, so that a crash between two of them leaves a state
-//! from which the next look goes on. Which of them to use, and when, is the planner's business.
+//! Each is idempotent, or one transaction, so the next iteration can continue after a crash between two of them. Which
+//! of them to use, and when, is the planner's business.
 //!
 //! The order matters more than anything here. pglogical drops and recreates an inactive slot when
 //! a subscription initialises, even without any copying; so a subscription is made, disabled,
@@ -53,7 +53,7 @@ pub struct Subscription {
 /// A replication origin that was retired.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RetiredOrigin {
-    /// Its number, which nobody gets again.
+    /// The number, which nobody gets again.
     pub number: u32,
     /// The name under which the number is held.
     pub name: String,
@@ -242,9 +242,9 @@ impl Replication {
 
     /// Makes an enabled subscription that is down, or whose stream is silent, reconnect at once.
     ///
-    /// pglogical alone waits: up to 180 s between two attempts, and always 5 s after a worker has
-    /// failed. The manager forgets the failure when it sees the subscription disabled, so it is
-    /// disabled for a moment. After a crash in between it stays so, and the next look shows it.
+    /// pglogical alone waits: up to 180 s between two attempts, and always 5 s after a worker has failed. The manager
+    /// forgets the failure when it sees the subscription disabled, so it is disabled for a moment. After a crash in
+    /// between it stays so, and the next observation shows it.
     pub async fn reconnect(&self, name: &str) -> Result<(), SqlError> {
         self.disable_and_wait(name).await?;
         self.enable(&[name]).await?;

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
-/// What is known of the slots' births, and where it is kept.
+/// The slots' creation times, and their file.
 pub(in crate::postgres) struct SlotCreationTimes {
     data_dir: PathBuf,
     file: PathBuf,
@@ -34,7 +34,7 @@ impl SlotCreationTimes {
         }
     }
 
-    /// Which of `slots` were made anew. What the file system can't tell is taken as it is.
+    /// Returns the `slots` that were recreated. What the file system can't tell is taken as it is.
     fn recreated<'a>(&mut self, slots: impl Iterator<Item = &'a String>) -> BTreeSet<String> {
         let Some(data) = creation_of(&self.data_dir.join("PG_VERSION")) else {
             return BTreeSet::new();
@@ -73,7 +73,7 @@ fn creation_of(path: &Path) -> Option<FileIdentity> {
 }
 
 impl Replication {
-    /// Marks the slots that were dropped and made anew by somebody else.
+    /// Marks the slots that somebody else has dropped and recreated.
     pub(in crate::postgres) async fn mark_recreated(
         &self,
         slots: &mut BTreeMap<String, SlotFacts>,
@@ -95,7 +95,7 @@ impl Replication {
         }
     }
 
-    /// Was this slot dropped and made anew by somebody else?
+    /// Has somebody else dropped and recreated this slot?
     pub(in crate::postgres) async fn is_recreated(&self, slot: &str) -> bool {
         let name = slot.to_owned();
         let mut slot_times = self.slot_times.lock().await;
@@ -105,14 +105,14 @@ impl Replication {
     /// Drops a slot that nobody relies on; no error when there is none. A slot that is read is
     /// refused, unless `end_sender` says that its reader is to be ended first.
     pub async fn drop_slot(&self, name: &str, end_sender: bool) -> Result<(), SqlError> {
-        // Held throughout: a look in between must not take the old one for the next.
+        // The lock is held throughout, so that an observation can't mistake the old slot for the next.
         let mut slot_times = self.slot_times.lock().await;
         self.remove_slot(name, end_sender).await?;
         slot_times.forget(name);
         Ok(())
     }
 
-    /// Drops a slot that its subscriber relied on: whoever makes it anew by hand is found out.
+    /// Drops a slot that its subscriber relied on. Recreating it by hand is detected.
     pub async fn give_up_slot(&self, name: &str) -> Result<(), SqlError> {
         self.remove_slot(name, true).await
     }

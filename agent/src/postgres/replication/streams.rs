@@ -1,4 +1,4 @@
-//! What the two processes of an edge are doing: the apply worker here, and the WAL sender on the provider.
+//! Observes the two processes of an edge: the apply worker here, and the WAL sender on the provider.
 
 use super::Replication;
 use crate::postgres::client::purpose::Purpose;

@@ -1,5 +1,5 @@
-//! What this node itself has deleted, from its own WAL: a slot that is read by `test_decoding`,
-//! for this node's own transactions alone, and kept a little behind.
+//! Reads this node's own deletes from its WAL. A `test_decoding` slot covers only local transactions, and stays a
+//! little behind.
 //!
 //! A delete leaves nothing behind in the table, and pglogical logs none that it applies: without
 //! this list nobody could tell a row that was deleted from one that never arrived. Must not know
@@ -40,13 +40,13 @@ const PAUSE_MS_MAX: u64 = 60_000;
 /// With more WAL than this to read, the server is busy.
 const BUSY_BYTES: u64 = 1 << 20;
 
-/// If more relations were dropped since the last look, an application drops many.
+/// The number of relations dropped since the last check above which an application counts as dropping many.
 const DROPPED: i64 = 10;
 
 /// How long an application is then taken to go on: the server updates its count only once a second.
 const CHURNS: Duration = Duration::from_secs(3);
 
-/// What reading the own deletes has brought.
+/// The result of reading this node's deletes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Deletes {
     /// Can they not be read, because the slot isn't there, or was lost?
@@ -58,7 +58,7 @@ pub struct Deletes {
     pub churn: bool,
 }
 
-/// What is remembered between two readings.
+/// The counters from the previous reading.
 #[derive(Debug, Default)]
 pub(in crate::postgres) struct DeleteCounters {
     watch: DeleteWatch,
@@ -303,7 +303,7 @@ async fn read_part(session: &Session, end: PgLsn) -> Result<WalPart, SqlError> {
     })
 }
 
-/// What a part of the WAL has deleted.
+/// The keys that a part of the WAL has deleted.
 async fn deleted_keys(session: &Session, part: &WalPart) -> Result<Vec<QueuedKey>, SqlError> {
     let mut rows: BTreeMap<String, Vec<(DecodedChange, i64, Option<DecodedRow>)>> = BTreeMap::new();
     let mut whole: BTreeSet<String> = BTreeSet::new();

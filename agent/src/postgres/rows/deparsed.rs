@@ -116,7 +116,7 @@ fn flatten_terms(mut terms: Vec<Term<'_>>) -> Vec<Term<'_>> {
     terms
 }
 
-/// What precedes the last `::`, and the type, if `terms` end with a cast. Key words are printed in capitals.
+/// The terms before the last `::`, and the type, if `terms` end with a cast. Key words are printed in capitals.
 fn split_cast<'t, 'a>(terms: &'t [Term<'a>]) -> Option<(&'t [Term<'a>], &'t [Term<'a>])> {
     let ends_type = |term: &Term<'_>| matches!(term, Token(token) if !token.starts_with(|c| matches!(c, 'a'..='z' | '_' | '"' | '.')));
     let (before, cast) = terms.split_at(terms.iter().rposition(ends_type)?);

@@ -11,7 +11,7 @@ use tokio_postgres::Row;
 /// For messages.
 const WHAT: &str = "looking for what rows refer to";
 
-/// What a foreign key's query has found, if anything.
+/// Reads the result of a foreign key's query.
 fn orphans(
     what: &'static str,
     constraint: &Row,

@@ -20,7 +20,7 @@ const REMEDIED_TOGETHER: usize = 200;
 /// An undecided incident.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Incident {
-    /// Its number, the same on all nodes.
+    /// The number, the same on all nodes.
     pub id: i64,
     /// See [`IncidentCounts`].
     pub kind: String,
@@ -34,7 +34,7 @@ pub struct Incident {
     pub other_table: String,
     /// The key of the other row; an orphan has none.
     pub other_key: Option<Key>,
-    /// What has happened to a late row.
+    /// The reason why a late row was affected.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
     /// The version that lost a collision.
@@ -48,7 +48,7 @@ pub struct Incident {
 /// An insert has no old row, a delete no new one, and `TRUNCATE` neither.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct WithdrawnChange {
-    /// Its table.
+    /// The table.
     pub table: String,
     /// The key of its row, or all of it if the table has no primary key.
     pub old_row: Option<RowValues>,
@@ -59,7 +59,7 @@ pub struct WithdrawnChange {
 /// The undecided incidents of one table and kind.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct IncidentCount {
-    /// Its present name.
+    /// The present name.
     pub table: String,
     /// See [`IncidentCounts`].
     pub kind: String,
@@ -288,7 +288,7 @@ async fn remedy_in(session: &Session, ids: &[i64], remedy: Remedy<'_>) -> anyhow
 }
 
 impl Source {
-    /// Which of these queued rows the other member has moved.
+    /// Returns the queued rows that the other member has moved.
     pub async fn moves(&self, rows: &[&QueuedRow]) -> anyhow::Result<Vec<Move>> {
         // This connection can't bind values; these are UUIDs.
         let digests: Vec<String> = rows.iter().map(|row| row.digest.to_string()).collect();

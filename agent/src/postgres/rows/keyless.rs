@@ -19,13 +19,13 @@ const PAGES: u32 = 16_384;
 /// Bytes of the rows in one answer, but for the last row.
 const CONTENT_BYTES: u32 = 1 << 20;
 
-/// What is written with this origin is sent to no member.
+/// The origin of writes that are sent to no member.
 const ORIGIN: &str = "pgaa_keyless";
 
 /// One session at a time can use an origin.
 static ORIGIN_IN_USE: Mutex<()> = Mutex::const_new(());
 
-/// What was found in some pages of a table, by bucket or hash.
+/// The results from some pages of a table, by bucket or hash.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TablePart<T> {
     /// The table's columns.

@@ -4,7 +4,7 @@ use crate::postgres::client::session::{Session, SqlError, column, sql};
 use pgaa_core::verify::Key;
 use std::collections::BTreeMap;
 
-/// What all of them do is in `sql/table_queries.sql`.
+/// A table's queries, which `sql/table_queries.sql` documents.
 #[derive(Clone)]
 pub(in crate::postgres) struct Queries {
     pub(in crate::postgres) shape: i64,
@@ -38,7 +38,7 @@ pub(in crate::postgres) struct Queries {
 /// them takes longer than comparing a batch of rows.
 type KnownQueries = BTreeMap<String, (String, Queries)>;
 
-/// Of so many tables at most.
+/// The maximum number of cached tables.
 const KNOWN_MAX: usize = 32;
 
 /// The name under which large objects are compared.
@@ -47,7 +47,7 @@ pub const LARGE_OBJECTS: &str = "pg_catalog.pg_largeobject";
 /// Step and table, for messages.
 pub(in crate::postgres) const WHAT: &str = "comparing a table";
 
-/// That something doesn't fit.
+/// The error for an unexpected result.
 pub(in crate::postgres) fn unexpected_result(found: String) -> SqlError {
     SqlError::Unexpected { what: WHAT, found }
 }

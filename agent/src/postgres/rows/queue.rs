@@ -50,7 +50,7 @@ impl QueuedRow {
         }
     }
 
-    /// Its whole table, with the same.
+    /// The entry for this row's whole table.
     #[must_use]
     pub fn whole_table_entry(&self) -> QueuedKey {
         let by = match self.lost {
@@ -177,13 +177,13 @@ impl Rows {
         Ok(column::<i64>(sql.name, &row, 0)?.unsigned_abs())
     }
 
-    /// These are the same on all nodes.
+    /// Dequeues keys that are equal on all nodes.
     pub async fn settle_queued_keys(&self, settled: &[QueuedRow]) -> Result<(), SqlError> {
         self.close_queued_keys(&sql!("suspects_settle"), settled)
             .await
     }
 
-    /// These are the same on the nodes that answer.
+    /// Parks keys that are equal on the nodes that answer.
     pub async fn park_keys(&self, settled: &[QueuedRow]) -> Result<(), SqlError> {
         self.close_queued_keys(&sql!("suspects_park"), settled)
             .await
@@ -233,7 +233,7 @@ impl Rows {
         Ok(())
     }
 
-    /// These are looked at again, after all others.
+    /// Moves keys to the end of the queue.
     pub async fn postpone_keys(&self, open: &[QueuedRow]) -> Result<(), SqlError> {
         let (tables, digests) = tables_and_ids(open);
         self.pool

@@ -25,7 +25,8 @@ use tokio_postgres::types::ToSql;
 /// Rows that are repaired without waiting for the answer to each.
 const PIPELINE: usize = 250;
 
-/// So many missing rows of one commit are inserted by one statement. For fewer, planning it takes longer than it saves.
+/// The number of one commit's missing rows from which one statement inserts them. For fewer, planning it takes longer
+/// than it saves.
 const TOGETHER_MIN: usize = 10;
 
 /// The origin under which this node writes what another one wrote first. It names both: a node
@@ -71,7 +72,7 @@ impl Rows {
                     Some(_) | None => queue.push_back(index),
                 }
             }
-            // Those that another row keeps from being repaired are tried again when that one is repaired.
+            // A repair that another row blocks is retried after that row's repair.
             let mut waiting: BTreeMap<Key, Vec<usize>> = BTreeMap::new();
             while !queue.is_empty() {
                 let part: Vec<usize> = queue.drain(..queue.len().min(session.at_once())).collect();
@@ -303,7 +304,7 @@ impl Repairs {
         };
         let values = match repair.right.as_ref().map(|right| &right.content) {
             Some(Content::Values(values)) => Some(in_order(&self.queries, values)),
-            // Whoever repairs a large row fetches its values first.
+            // The caller fetches a large row's values first.
             Some(Content::At(..)) => return Ok(RepairOutcome::Raced),
             None => None,
         };

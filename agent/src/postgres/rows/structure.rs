@@ -1,4 +1,4 @@
-//! What this node's database is made of: pieces, their hashes and definitions.
+//! Reads this node's schema objects, with their hashes and definitions.
 //!
 //! Must not know what they are compared with.
 
@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 const PAGE_MAX: usize = 20_000;
 const PAGE_BYTES_MAX: usize = 2 * 1024 * 1024;
 
-/// Of a definition no more characters are told, each of up to four bytes.
+/// The maximum length of a returned definition, in characters of up to four bytes.
 const CHARACTERS_MAX: u32 = 500_000;
 
 /// Definitions together are cut to this, in bytes.
@@ -28,7 +28,7 @@ impl Rows {
         after: Option<&ObjectName>,
     ) -> Result<ObjectPage, SqlError> {
         match self.read_objects_once(tables, after).await {
-            // What is dropped while its definition is written makes the server give up.
+            // The query fails if an object is dropped while its definition is printed.
             Err(error) if error.is_transient() => self.read_objects_once(tables, after).await,
             read => read,
         }
@@ -72,7 +72,7 @@ impl Rows {
         Ok((objects, more))
     }
 
-    /// These pieces, as far as they are there, with the first `characters` of their definitions.
+    /// Reads those of these objects that exist, with the first `characters` of their definitions.
     pub async fn definitions(
         &self,
         objects: &[ObjectName],

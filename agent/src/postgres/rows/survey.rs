@@ -22,7 +22,7 @@ async fn read_small_tables(session: &Session, tables: &[String]) -> Result<Vec<R
 }
 
 impl Rows {
-    /// Those of the tables that cost so little that several may be compared at once.
+    /// Selects the tables that cost so little that several may be compared at once.
     pub async fn light_tables(&self, tables: &[String]) -> Result<BTreeSet<String>, SqlError> {
         let (session, sql) = (self.pool.pooled(Purpose::Compare), sql!("light_tables"));
         let found = session
@@ -51,7 +51,7 @@ impl Rows {
         Ok(digests)
     }
 
-    /// Those of the tables that are small and violate no foreign key.
+    /// Selects the tables that are small and violate no foreign key.
     pub async fn small_without_orphans(&self, tables: &[String]) -> Result<Vec<String>, SqlError> {
         let session = self.pool.take(Purpose::Compare).await?;
         let found = read_small_tables(&session, tables).await?;

@@ -22,18 +22,17 @@ const BEGINS_MAX: i64 = 1_000;
 /// A request for at least this many rows counts as a batch of a bulk repair.
 const BATCH_MIN: usize = 100;
 
-/// What the values of one answer may take, bytes: a row that has more than its share is asked for by
-/// itself.
+/// The maximum size of one answer's values. A row that exceeds its share is fetched separately.
 const VALUES_BYTES: usize = 2 * 1024 * 1024;
 
 /// Commit times of rows that a join has copied, and of rows whose time nobody knows: older than
 /// all others (see `postgres/sql/copy_stamp.sql`). Microseconds; 2000-01-02.
 pub(in crate::postgres) const OLD_US: i64 = 946_771_200_000_000;
 
-/// Whose rows carry an origin's number, and whether a repair wrote them.
+/// The author of each origin's rows, and whether a repair wrote them.
 type Origins = BTreeMap<i64, (NodeId, bool)>;
 
-/// Whose rows carry which origin's number: those of `senders`, and repairs. Rows of joins are nobody's.
+/// Maps origins to authors, for `senders` and for repairs. Rows of joins are nobody's.
 async fn read_origins(
     session: &Session,
     me: NodeId,
@@ -58,9 +57,9 @@ async fn read_origins(
 }
 
 impl Rows {
-    /// What this node, `me`, knows of these keys, in their order; and how many rows and tables were
-    /// named on the way, because it has deleted them itself. `senders` says whose changes come under
-    /// which number of an origin. Unless it `needs_deletes`, the WAL is read only if a row is missing.
+    /// Reads the state of these keys on this node, `me`, in their order. Also returns how many rows and tables were
+    /// queued meanwhile for its own deletes. `senders` says whose changes come under which number of an origin. Unless
+    /// it `needs_deletes`, the WAL is read only if a row is missing.
     pub async fn row_versions(
         &self,
         me: NodeId,
@@ -83,8 +82,8 @@ impl Rows {
             }
         }
         self.pool.give_back(session);
-        // After the rows: a delete that is not in the list yet is one after this look.
-        // Batches share one reading for each fence: a later delete makes the two looks of a check differ.
+        // After the rows: a delete that is not in the list yet is one after this look. Batches share one reading for
+        // each fence: a later delete makes the two passes of a check differ.
         let is_needless = !needs_deletes && keys.iter().all(|key| rows.contains_key(key));
         let named =
             match is_needless || keys.len() >= BATCH_MIN && self.has_read_since_fence().await {
@@ -160,8 +159,8 @@ impl Rows {
         Ok(keys)
     }
 
-    /// What these versions contain, as far as this node, `me`, still has them. Rows that are too large to
-    /// travel with the others are only named.
+    /// Reads the values of these versions, if this node, `me`, still has them. Rows that are too large to travel with
+    /// the others are only named.
     pub async fn row_values(
         &self,
         me: NodeId,
@@ -265,7 +264,7 @@ async fn read_versions(
     rows.iter().map(one).collect()
 }
 
-/// What the list of queued rows says of one. Times in microseconds.
+/// A row's entry in the queue. Times in microseconds.
 #[derive(Clone, Copy, Default)]
 struct OwnDelete {
     at_us: Option<i64>,

@@ -12,11 +12,11 @@ use tokio_postgres::Row;
 /// One row as it lies in a table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WholeRow {
-    /// Its key, or else its place in the table.
+    /// The key, or else its place in the table.
     pub key: Key,
     /// The row as PostgreSQL writes it; it can be read back.
     pub text: String,
-    /// Its values by column, as a JSON object of texts.
+    /// The values by column, as a JSON object of texts.
     pub values: String,
     /// The transaction that wrote it: it identifies this version of the row here.
     pub xmin: String,
@@ -85,7 +85,7 @@ impl Rows {
         rows.iter().map(|row| column(sql.name, row, 0)).collect()
     }
 
-    /// Which table refers to which: child, parent.
+    /// The foreign keys between tables, as child and parent.
     pub async fn references(&self) -> Result<Vec<(String, String)>, SqlError> {
         let sql = sql!("references");
         let rows = self.pool.pooled(Purpose::Observe).rows(&sql, &[]).await?;

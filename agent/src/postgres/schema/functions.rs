@@ -88,9 +88,9 @@ const FILES: &[Sql] = files![
 /// Releases from this migration on have left a complete set of functions for schema changes.
 const CAPTURES_SINCE: u32 = 21;
 
-/// These need the server module, and refuse schema changes without it. Until the server has loaded this version of it,
-/// a database keeps the set that an earlier release has left.
-/// `end_change()` fires during the installation, so it is replaced before its old helpers are dropped.
+/// The files whose functions need the server module, and refuse schema changes without it. Until the server has loaded
+/// this version of it, a database keeps the set that an earlier release has left. `end_change()` fires during the
+/// installation, so it is replaced before its old helpers are dropped.
 const MODULE_FILES: &[Sql] = files![
     "statement/module",
     "capture/end_change",

@@ -27,7 +27,7 @@ use thiserror::Error;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, Command};
 
-/// What `pg_stat_activity` shows of the sessions that load rows and build indexes.
+/// The application name of the sessions that load rows and build indexes.
 pub(super) const LOADER: &str = "pgaa-agent: loads a copy";
 
 /// How much of a program's complaints is kept, bytes.
@@ -45,7 +45,7 @@ pub enum SourceError {
     /// It could not be run.
     #[error("{} can't be run; is the PostgreSQL client installed there?", program.display())]
     Run {
-        /// Which.
+        /// The program's name.
         program: PathBuf,
         /// Why not.
         source: std::io::Error,
@@ -53,17 +53,17 @@ pub enum SourceError {
     /// It ended with an error.
     #[error("{program} failed: {complaint}")]
     Failed {
-        /// Which.
+        /// The program's name.
         program: &'static str,
-        /// What it printed.
+        /// The program's output.
         complaint: String,
     },
     /// One of them answered something that doesn't fit.
     #[error("{who} answered {found:?}, which is unexpected")]
     Unexpected {
-        /// Which.
+        /// The party that has answered.
         who: &'static str,
-        /// What.
+        /// The unexpected answer.
         found: String,
     },
 }
@@ -100,7 +100,7 @@ pub struct Source {
 
 /// A snapshot of the source that lasts as long as this value.
 pub struct Snapshot {
-    /// Its name.
+    /// The name.
     pub name: String,
     /// The position of the slot that was made with it.
     pub position: Lsn,
@@ -387,7 +387,7 @@ pub(in crate::postgres) async fn end_of_script(mut child: Child) -> Result<(), S
     }
 }
 
-/// What a child had to say before it ended.
+/// Reads a child's standard error to its end.
 async fn read_stderr(child: &mut Child) -> String {
     let mut text = Vec::new();
     if let Some(stderr) = child.stderr.take() {

@@ -1,4 +1,4 @@
-//! What a joiner reads of the source's catalogs while the schema can't change. The queries are pipelined.
+//! The parts of the source's catalogs that a joiner reads while the schema can't change. The queries are pipelined.
 
 use super::{Source, SourceError, begin_in_snapshot, unexpected_answer};
 use crate::postgres::client::session::sql;

@@ -11,9 +11,9 @@ use bytes::Bytes;
 pub struct SourceTable {
     /// "schema.table", in the snapshot.
     pub name: String,
-    /// Its size on the source, bytes.
+    /// The size on the source, bytes.
     pub bytes: u64,
-    /// What has become of it since.
+    /// The table's state since the snapshot.
     pub since_snapshot: TableSinceSnapshot,
     /// The statements that copy it out. They fail if it changes after it was listed.
     pub copy_out: String,
@@ -23,7 +23,7 @@ pub struct SourceTable {
     pub copy_in: String,
 }
 
-/// What has become of a table since the snapshot.
+/// The table's state since the snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TableSinceSnapshot {
     /// Its rows can be read.

@@ -15,7 +15,7 @@ use ring::digest::{Context, SHA256};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Everything the slow part of a look finds out about tables.
+/// The facts about tables from the slow part of an observation.
 #[derive(Default)]
 pub(in crate::postgres) struct Structure {
     pub(in crate::postgres) tables: Arc<[TableFacts]>,
@@ -78,7 +78,7 @@ pub(in crate::postgres) async fn read_structure(
             replicated: replicated.contains(&oid),
             plain_sequences: feeding.remove(&oid).unwrap_or_default(),
         });
-        // What an extension's script has written is nobody's data.
+        // Rows that an extension's script has written are not user data.
         if !column::<bool>(sql.name, row, 5)? {
             oids.push(oid);
         }
@@ -96,7 +96,7 @@ pub(in crate::postgres) async fn read_structure(
     })
 }
 
-/// What the modules of all members can send.
+/// The kinds of changes that the modules of all members can send.
 #[derive(Clone, Copy, Default)]
 struct SendModes {
     row_changes: bool,
@@ -119,7 +119,7 @@ async fn replicated_oids(session: &Session) -> Result<BTreeSet<u32>, SqlError> {
     rows.iter().map(|row| column(sql.name, row, 0)).collect()
 }
 
-/// Which schema changes are here, as one number.
+/// A digest of the schema changes that have run here.
 async fn schema_change_digest(session: &Session) -> Result<u64, SqlError> {
     let sql = sql!("schema_changes");
     let row = session.row(&sql, &[]).await?;
@@ -247,7 +247,7 @@ impl Tables {
         Ok(names)
     }
 
-    /// What the database holds and pglogical doesn't replicate, by kind.
+    /// Lists the unreplicated objects, by kind.
     pub async fn unreplicated(&self) -> Result<Vec<Unreplicated>, SqlError> {
         let session = self.pool.take(Purpose::Observe).await?;
         let sent = read_send_modes(&session).await?;

@@ -1,4 +1,4 @@
-//! What must hold before `cluster restore` touches a node.
+//! The preconditions of `cluster restore`.
 
 use crate::config::Settings;
 use crate::durable;

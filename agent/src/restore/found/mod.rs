@@ -37,7 +37,7 @@ pub fn under_way(state_dir: &Path) -> anyhow::Result<Option<MeshRestoreState>> {
     Ok(durable::read_json(&state_dir.join(FILE))?)
 }
 
-/// What to do about an unfinished `cluster restore`. Nothing may start meanwhile: it would have half of each mesh.
+/// The remedy for an unfinished `cluster restore`. Nothing may start meanwhile: it would have half of each mesh.
 pub fn unfinished_command(state_dir: &Path) -> anyhow::Result<Option<String>> {
     let option = match under_way(state_dir)?.map(|progress_record| progress_record.role) {
         None | Some(Role::NewMachine) => return Ok(None),
@@ -50,12 +50,12 @@ pub fn unfinished_command(state_dir: &Path) -> anyhow::Result<Option<String>> {
     )))
 }
 
-/// What is wanted of this node.
+/// This node's part in a restore of the mesh.
 #[derive(Debug, Clone)]
 pub struct MeshRestoreRequest {
-    /// What becomes of it.
+    /// This node's role.
     pub role: Role,
-    /// What the founder restores.
+    /// The mesh and the moment to restore.
     pub source: RestoreSource,
     /// The time as it was typed, if one was.
     pub typed: Option<String>,
@@ -167,7 +167,7 @@ impl MeshRestore {
         self.progress_record.done.contains(&step)
     }
 
-    /// Its steps in words, and whether each is done.
+    /// The steps in words, and whether each is done.
     #[must_use]
     pub fn in_words(&self) -> Vec<(String, bool)> {
         let abandon = self

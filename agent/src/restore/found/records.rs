@@ -1,4 +1,4 @@
-//! What a restore of the mesh leaves in the state directory for the agent that starts afterwards.
+//! The records that a restore of the mesh leaves in the state directory for the agent that starts afterwards.
 
 use crate::durable::{self, DurableError};
 use pgaa_core::ids::ClusterId;
@@ -16,7 +16,7 @@ pub struct RestoreRecord {
     pub system_identifier: Option<u64>,
     /// The meshes that it comes from, the nearest first.
     pub ancestors: Vec<ClusterId>,
-    /// What was restored, and which settings have changed, for people.
+    /// A description of the restored state and the changed settings.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub summary: String,
 }

@@ -20,7 +20,7 @@ impl MeshRestore {
         Ok(MeshRestore::of(settings, progress_record))
     }
 
-    /// What [`MeshRestore::abandon`] does.
+    /// Describes the steps of [`MeshRestore::abandon`].
     #[must_use]
     pub fn abandon_in_words(&self) -> Vec<String> {
         let paths = &self.paths;

@@ -1,5 +1,4 @@
-//! What is measured of the backups. Every node tells what it sees of the repository; who owns the
-//! backups tells of its WAL.
+//! The backup metrics. Every node reports its view of the repository, and the owner also its WAL.
 
 use super::{Labels, Scrape, flag_value, to_labels};
 use pgaa_core::status::{BackupReport, StatusReport};

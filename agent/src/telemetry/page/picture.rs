@@ -10,7 +10,7 @@ use std::fmt;
 /// With more nodes only edges in trouble have an arrowhead, the matrix has the lags, and each site is named once.
 const LABELLED_NODES_MAX: usize = 5;
 
-/// Of the ring, and of a node.
+/// The radius of the ring, and of a node.
 const RING: f64 = 150.0;
 const NODE: f64 = 17.0;
 

@@ -1,4 +1,5 @@
-//! What the page may say. Texts that can quote keys, values, SQL or errors of other programs are replaced by a fixed one.
+//! Selects the texts that the page may show. Texts that can quote keys, values, SQL or errors of other programs are
+//! replaced by a fixed one.
 
 use crate::events::{Event, EventKind};
 use pgaa_core::status::{Finding, FindingCode};

@@ -51,7 +51,7 @@ impl Authority {
         Authority::self_signed(as_ca(params, 0, now)?, key).map(Some)
     }
 
-    /// What applications should trust.
+    /// The root certificate that applications should trust.
     pub fn root_certificate(&self, now: Wall) -> Result<CertificateDer<'static>, AuthorityError> {
         match self.is_own() {
             true => Ok(self.root(now)?.certificate),

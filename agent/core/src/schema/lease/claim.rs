@@ -26,8 +26,8 @@ const MARK_WAIT: Duration = Duration::from_secs(1);
 const RETRY: Duration = Duration::from_millis(20);
 const RETRY_MAX: Duration = Duration::from_millis(320);
 
-/// Between two looks at the database: while the lease is used, while another node waits for it, and
-/// while an end mark is awaited.
+/// The interval at which the database is polled: while the lease is used, while another node waits for it, and while an
+/// end mark is awaited.
 const POLL_PERIOD: Duration = Duration::from_millis(500);
 const POLL_AWAITED: Duration = Duration::from_millis(20);
 const POLL_MARK: Duration = Duration::from_millis(5);
@@ -36,12 +36,12 @@ const POLL_MARK: Duration = Duration::from_millis(5);
 /// machine is. Only then it is given to another node.
 const TURN: Duration = Duration::from_secs(1);
 
-/// What the own database shows.
+/// The lease's state in the local database.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct LeaseObservation {
     /// Does a transaction wait for the lease?
     pub waiting: bool,
-    /// Does a transaction use it, or has one since the last look?
+    /// Has a transaction used the lease since the last observation?
     pub used: bool,
     /// The newest end mark of each reachable member. All its earlier changes are here.
     pub marks: BTreeMap<Ordinal, Term>,
@@ -54,7 +54,7 @@ pub struct LeaseVoters<'a> {
     pub ordinal: Ordinal,
     /// All that have joined, this node among them.
     pub members: &'a BTreeSet<NodeId>,
-    /// Those that an operator lets this node do without.
+    /// The members that an operator has waived.
     pub without: &'a BTreeSet<NodeId>,
     /// The others whose changes can arrive: only their end marks are awaited.
     pub reachable: &'a BTreeMap<NodeId, Ordinal>,
@@ -74,14 +74,14 @@ impl LeaseVoters<'_> {
     }
 }
 
-/// What the shell has to do, in this order.
+/// An action for the shell, which performs them in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LeaseAction {
     /// Ask all members, this node among them.
     Request(SchemaRequest),
     /// Let transactions use the lease until then. Repeated for each renewal.
     Open {
-        /// Which.
+        /// The lease's term.
         term: Term,
         /// Until when.
         until: Mono,
@@ -89,7 +89,7 @@ pub enum LeaseAction {
     /// Wait a moment until no transaction uses the lease, close it, and write its end mark. Answered by
     /// [`LeaseClaim::note_ended`] or [`LeaseClaim::still_used`].
     End {
-        /// Which.
+        /// The lease's term.
         term: Term,
         /// Has it run out? Then the sessions that use it are ended first.
         lost: bool,
@@ -105,11 +105,11 @@ pub enum LeaseObstacle {
     Held(NodeId),
     /// These members don't answer, or can't vote; with them it would be a majority.
     Missing {
-        /// Who.
+        /// The missing members.
         missing: BTreeSet<NodeId>,
         /// How many must agree.
         needed: usize,
-        /// Of how many.
+        /// The number of voters.
         of: usize,
     },
     /// Changes of this node, under its last lease, have not arrived yet.
@@ -182,7 +182,7 @@ pub struct LeaseClaim {
 /// A lease that this node's database shows, without an end mark.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FoundLease {
-    /// Which.
+    /// The lease's term.
     pub term: Term,
     /// Until when transactions may use it.
     pub until: Mono,
@@ -244,7 +244,7 @@ impl LeaseClaim {
         !matches!(self.phase, Phase::Lost(_))
     }
 
-    /// Somebody has given the lease back: it is worth asking at once.
+    /// Notes that the lease was released, so that the next request is sent at once.
     pub fn note_release(&mut self) {
         if let Phase::Rest { retry } = &mut self.phase {
             *retry = Mono(0);
@@ -373,7 +373,8 @@ impl LeaseClaim {
             let answer = pending.answers.get(member);
             answer.is_none_or(|answer| answer.denial.is_none())
         };
-        // A rival's attempts raise the term. After a round's wait for a dead member, the next one would be outdated again.
+        // A competing node's attempts raise the term. After a round's wait for a dead member, the next one would be
+        // outdated again.
         let outdated = |answer: &SchemaResponse| answer.denial == Some(Denial::Outdated);
         let is_outdated = pending.answers.values().any(outdated);
         let may_win = voters.counted_voters().filter(open).count() >= voters.majority();

@@ -1,4 +1,4 @@
-//! What a member grants. One lease at a time, and none while a node joins.
+//! A member's grants of the schema lease. One lease at a time, and none while a node joins.
 //!
 //! The shell stores [`Granted`] before it answers. After a restart a grant counts for its full duration
 //! again, so that renewals need not be stored.
@@ -16,12 +16,12 @@ const WAITS: Duration = Duration::from_secs(2);
 /// A joiner that was denied tries again within this time.
 const JOINER_WAITS: Duration = Duration::from_secs(5);
 
-/// What a member must not forget.
+/// A voter's persistent state.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Granted {
     /// The newest lease that was granted here.
     pub term: Term,
-    /// Who has it, until it is given back or runs out.
+    /// The holder, until the lease is released or expires.
     pub holder: Option<NodeId>,
     /// The last lease that each node may have held with this member's grant. Two majorities have a member in
     /// common, so the next holder learns of every earlier lease.
@@ -29,7 +29,7 @@ pub struct Granted {
     pub leases: BTreeMap<NodeId, Term>,
 }
 
-/// What else counts for an answer.
+/// The other inputs of an answer.
 #[derive(Debug, Clone, Copy)]
 pub struct VoterContext<'a> {
     /// The node that joins with this member's help.
@@ -47,7 +47,7 @@ pub struct Voter {
     /// When it was granted, and when the grant runs out.
     since: Mono,
     until: Mono,
-    /// Who waits: its last lease, and when it asked.
+    /// The waiting nodes, each with its last lease and the time of its request.
     waiting: BTreeMap<NodeId, (Term, Mono)>,
     /// The newest term that each node has returned. A request that its return has overtaken is outdated.
     returned: BTreeMap<NodeId, Term>,
@@ -77,19 +77,19 @@ impl Voter {
         self.last = last;
     }
 
-    /// What has to be stored before an answer is given.
+    /// The state that must be stored before an answer is sent.
     #[must_use]
     pub fn granted(&self) -> &Granted {
         &self.granted
     }
 
-    /// Who has this member's grant.
+    /// The holder of this member's grant.
     #[must_use]
     pub fn holder(&self, now: Mono) -> Option<NodeId> {
         self.granted.holder.filter(|_| now < self.until)
     }
 
-    /// Who has it, and for how long.
+    /// The holder, and the grant's remaining time.
     #[must_use]
     pub fn current_grant(&self, now: Mono) -> Option<(NodeId, Duration)> {
         self.holder(now)

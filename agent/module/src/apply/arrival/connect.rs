@@ -125,7 +125,7 @@ fn has_room() -> bool {
 fn to_receiver(id: StreamId) -> Option<Connection> {
     let name = format!("pgaa receiver {}:{}", id.database, id.subscription);
     let (mut started, mut refused) = (None, None);
-    // The inner `None` gives up.
+    // The inner `None` ends the retries.
     retry_for(START_MS_MAX, || {
         match streams::with_stream(id, |it| (it.receiver, it.socket)) {
             Some((0, _)) if started.is_none() => {

@@ -16,7 +16,8 @@ use std::ffi::CStr;
 const HOME_FIRST_MS: i64 = 2000;
 
 thread_local! {
-    /// What an origin's transactions are until the next term begins, with the count of invalidations when that was read.
+    /// The classification of an origin's transactions until the next term begins, with the count of invalidations when
+    /// that was read.
     static SETTLED: Cell<Option<((u16, u64), Lateness)>> = const { Cell::new(None) };
     /// Has the home failed to judge an earlier one of these late commits in time?
     static IS_HOME_SILENT: Cell<bool> = const { Cell::new(false) };

@@ -68,7 +68,7 @@ struct LookAhead {
     messages: VecDeque<Message>,
     rows: usize,
     bytes: usize,
-    /// What pglogical has got since it last got nothing.
+    /// The bytes that pglogical has received since its last empty read.
     run_bytes: usize,
     /// The same since its last commit.
     transaction_bytes: usize,

@@ -173,7 +173,7 @@ fn take_row(mut reader: Reader) -> bool {
     let Some((kind, (name, table))) = reader.header().and_then(known) else {
         pgrx::error!("the provider has sent a row of a table that it has not described");
     };
-    // Its queue commits in the middle of a transaction, unless it has begun that itself.
+    // pglogical's queue commits in the middle of a transaction, unless it has begun that itself.
     if *table.schema == *c"pglogical" {
         guard::flush_batch(false);
         return false;

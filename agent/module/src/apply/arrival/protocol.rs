@@ -46,7 +46,7 @@ impl Reader<'_> {
         (self.byte()? == b't').then(|| self.text(4))?
     }
 
-    /// Of a `BEGIN`: where the commit record begins in the provider's WAL, and the transaction's ID there.
+    /// Parses a `BEGIN`: where the commit record begins in the provider's WAL, and the transaction's ID there.
     pub fn begin(&mut self) -> Option<(u64, u32)> {
         let (_kind_and_flags, commit_lsn, _time) =
             (self.number(2)?, self.number(8)?, self.number(8)?);

@@ -19,7 +19,7 @@ const OLDER_ROW_BYTES_MAX: usize = 16 << 20;
 /// The same for each row of a refused change. The whole entry must stay below the limit of a text.
 const REFUSED_ROW_BYTES_MAX: usize = 64 << 20;
 
-/// Of the row in the detail of a collision.
+/// The maximum size of the row in the detail of a collision.
 const CONFLICTING_BYTES_MAX: usize = 200;
 
 const NOT_SHOWN: &[u8] = b"(not shown)";

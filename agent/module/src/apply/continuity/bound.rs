@@ -11,7 +11,7 @@ pub struct Bound {
     durable: u64,
     /// The positions of the origin whose commits may not be on disk yet.
     unflushed: VecDeque<u64>,
-    /// What pglogical would confirm.
+    /// The position that pglogical would confirm.
     flushed: u64,
     /// Since when that has been ahead of an unchanged `durable`.
     held_since: Option<i64>,

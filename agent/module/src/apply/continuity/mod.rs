@@ -88,7 +88,7 @@ pub fn note_commit(origin: u16, position: u64) {
     });
 }
 
-/// What to send in place of pglogical's feedback.
+/// Returns the feedback to send instead of pglogical's.
 pub fn limit_feedback(feedback: Feedback) -> Feedback {
     STREAM.with_borrow_mut(|stream| stream.limit(feedback))
 }

@@ -18,7 +18,7 @@ const LOCK: u32 = pg_sys::RowExclusiveLock;
 struct Entry {
     table: Oid,
     index: Oid,
-    /// Of the table and the index.
+    /// The files of the table and the index.
     files: [Oid; 2],
     row: pg_sys::ItemPointerData,
 }

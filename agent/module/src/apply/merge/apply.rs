@@ -45,7 +45,7 @@ pub struct Merger<'a> {
     state: State,
     /// The values that the row gets.
     merged: Values<'a>,
-    /// Of the columns that both authors have written, one that the change has lost, or else any.
+    /// A column that both authors have written, preferably one that the change has lost.
     conflict: Option<(Verdict, Age)>,
     /// The counters that have outgrown their types.
     overflows: Vec<&'a Column>,
@@ -213,7 +213,7 @@ impl<'a> Merger<'a> {
         (relayed_old, relayed_new)
     }
 
-    /// What a concurrent insert has brought stays.
+    /// Applies a delete, but keeps the contribution of a concurrent insert.
     fn delete(mut self, old: &Values<'a>) {
         self.state
             .inserts
@@ -299,7 +299,7 @@ impl<'a> Merger<'a> {
             return false;
         }
         self.state.note_write(column.number);
-        // Increments that were made while the comment was on its way to the author count on top of its value.
+        // Increments that were made before the comment reached the author count on top of its value.
         let unseen = self
             .state
             .added

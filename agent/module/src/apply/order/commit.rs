@@ -1,4 +1,4 @@
-//! What happens around the commit of another node's transaction: its receipt, its position, and the wake-up of those who
+//! The steps around the commit of another node's transaction: its receipt, its position, and the wake-up of those who
 //! wait for it.
 
 use super::receive;

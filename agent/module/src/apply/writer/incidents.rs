@@ -10,7 +10,7 @@ use pgrx::pg_sys::{INT8OID, OIDOID, TEXTARRAYOID};
 
 /// Every node that meets both rows records the same incident.
 pub fn record_collision(table: &Table, local: Row, remote: Row, remote_wins: bool) {
-    // Of two equal rows nothing is lost. A late commit's row is recorded when that commit is withdrawn.
+    // Nothing is lost if the two rows are equal. A late commit's row is recorded when that commit is withdrawn.
     if transaction::is_of_home()
         || !table
             .base_columns()

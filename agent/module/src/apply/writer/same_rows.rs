@@ -20,7 +20,7 @@ use std::ffi::CString;
 /// Each merge leads to a lower key. The limit only guards against keys that were used again.
 const MERGES_MAX: usize = 64;
 
-/// Merges `row` into its rival. `local` is the stored row that an update would have replaced by it.
+/// Merges `row` into the conflicting row. `local` is the stored row that an update would have replaced by it.
 pub fn merge_rows<'a>(
     table: &'a Table<'a>,
     local: Option<Row<'a>>,

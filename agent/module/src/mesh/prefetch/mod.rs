@@ -13,7 +13,7 @@ use queue::Queue;
 
 const PROCESSES_MAX: usize = 64;
 
-/// Of `max_worker_processes`, so many stay free for pglogical's own processes and for parallel queries.
+/// The number of `max_worker_processes` that stay free for pglogical's own processes and for parallel queries.
 const RESERVED_PROCESSES: usize = 12;
 
 /// Between two attempts to start a process.
@@ -26,7 +26,7 @@ static LIMIT: GucSetting<i32> = GucSetting::<i32>::new(12);
 
 #[derive(Clone, Copy)]
 struct Member {
-    /// Its latch's address, which is the same in all processes.
+    /// The latch's address, which is the same in all processes.
     latch: usize,
     is_idle: bool,
 }

@@ -1,6 +1,6 @@
 //! The rows that apply workers will write soon, in the order of their requests. Knows nothing of PostgreSQL.
 
-/// Of all jobs that wait. A few streams can have their whole distance in it.
+/// The total size of the queued jobs. A few streams can have their whole distance in it.
 const BYTES: usize = 512 << 10;
 
 /// The states of so many of the latest jobs are known.

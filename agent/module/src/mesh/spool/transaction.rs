@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 /// A larger transaction gets a file of its own, with frames of about this size.
 const SPILL_BYTES: usize = 512 << 10;
 
-/// That file is flushed whenever it has grown by this much, so that its commit has little left to flush.
+/// The spill file is flushed whenever it has grown by this much, so that its commit has little left to flush.
 const SYNC_BYTES: u64 = 8 << 20;
 
 /// The latest message that describes each table.
@@ -41,7 +41,7 @@ struct Spill {
     bytes: u64,
 }
 
-/// Its messages are `opening`, those in `spill`, and `tail`.
+/// A transaction, whose messages are `opening`, those in `spill`, and `tail`.
 #[derive(Default)]
 pub struct Transaction {
     opening: Vec<u8>,

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 /// More than the peers of the largest mesh, with some that were removed.
 const STREAMS_MAX: usize = 80;
 
-/// Of a connection string or a command.
+/// The maximum length of a connection string or a command.
 const TEXT_BYTES_MAX: usize = 3000;
 
 /// In the data directory.
@@ -80,7 +80,7 @@ impl StreamId {
     }
 }
 
-/// What the catalog says of a stream.
+/// A stream's definition in the catalog.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub struct Source {
     pub node: Node,
@@ -95,7 +95,7 @@ pub struct Source {
     pub is_waived: bool,
 }
 
-/// What a receiver publishes. Times are those of [`super::flow::now_us`].
+/// The state that a receiver publishes. Times are those of [`super::flow::now_us`].
 #[derive(Clone, Copy, Default)]
 pub struct Reception {
     /// When the provider last sent anything; `None` without a connection.

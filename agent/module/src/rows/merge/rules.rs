@@ -1,4 +1,4 @@
-//! What the comments of a table ask for. `pgaa.follow_merges()` keeps that in `pgaa.merge_rule`.
+//! The merge rules from a table's comments. `pgaa.follow_merges()` keeps that in `pgaa.merge_rule`.
 
 use crate::mesh::own_table::KeyedTable;
 use crate::pg::Row;

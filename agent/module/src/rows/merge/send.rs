@@ -1,4 +1,4 @@
-//! What a local update or delete of a merged table sends.
+//! Builds the message for a local update or delete of a merged table.
 
 use super::Rules;
 use super::amount::{finite_amount, note_increment};

@@ -1,5 +1,5 @@
-//! Which commits have written the parts of a row. Its own commit time doesn't say that: a merge gives it the time of whichever
-//! transaction came last. Knows nothing of PostgreSQL.
+//! The commits that have written the parts of a row. Its own commit time doesn't say that: a merge gives it the time of
+//! whichever transaction came last. Knows nothing of PostgreSQL.
 
 use crate::mesh::rule::Commit;
 use std::collections::BTreeMap;
@@ -28,14 +28,14 @@ pub struct Added {
 pub struct State {
     /// The inserts that the row comes from. There are several if they were concurrent.
     pub inserts: Vec<Version>,
-    /// Of the columns that have no entry in `written`.
+    /// The version of the columns that have no entry in `written`.
     base: Version,
     written: BTreeMap<i16, Version>,
     pub added: BTreeMap<i16, Added>,
 }
 
 impl State {
-    /// Of a row that one commit has written as a whole.
+    /// The state of a row that one commit has written as a whole.
     pub fn new(version: Version, is_inserted: bool) -> State {
         State {
             inserts: vec![if is_inserted {

@@ -81,7 +81,7 @@ fn version_of(row: Row) -> Version {
     }
 }
 
-/// Of the key's bytes, because its text depends on the session.
+/// Hashes the key's bytes, because its text depends on the session.
 fn hash_key(table: &Table, rules: &Rules, row: Row) -> i64 {
     let mut hasher = DefaultHasher::new();
     u32::from(table.oid()).hash(&mut hasher);

@@ -1,4 +1,4 @@
-//! What the catalog says about a function that is being called.
+//! The catalog entry of a function that is being called.
 
 use super::settings;
 use crate::mesh::worker;

@@ -58,7 +58,7 @@ extern "C-unwind" fn is_wrapped(function: pg_sys::Oid) -> bool {
     })
 }
 
-/// What to restore after a call. After an error the rollback does that.
+/// The state to restore after a call. After an error the rollback does that.
 #[derive(Clone, Copy)]
 #[repr(C)]
 struct Saved {

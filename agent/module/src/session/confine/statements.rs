@@ -6,7 +6,8 @@ use pgrx::pg_sys::NodeTag;
 use pgrx::{PgSqlErrorCode, ereport, pg_guard};
 use std::cell::Cell;
 
-/// What a confined function may run besides queries. A definition would stay on this node, and nothing would check it.
+/// The statements that a confined function may run besides queries. A definition would stay on this node, and nothing
+/// would check it.
 const ALLOWED: &[NodeTag] = &[
     NodeTag::T_CallStmt,
     NodeTag::T_DoStmt,

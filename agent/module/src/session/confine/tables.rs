@@ -1,6 +1,7 @@
 //! Finds the table for which a function is being called.
 //!
-//! No hook is told. But the writer, `COPY`, the planner and the executor all have the table locked and open meanwhile.
+//! No hook reports that. But the writer, `COPY`, the planner and the executor all have the table locked and open
+//! meanwhile.
 
 use crate::mesh::scope::{Identity, Scope};
 use crate::mesh::worker;
@@ -12,7 +13,7 @@ use std::slice;
 
 /// The owners of users' tables.
 pub enum Owners<Role> {
-    /// Of those that this process has open.
+    /// The owners of the tables that this process has open.
     Open(Vec<Role>),
     /// None is open: of those that it has locked.
     Locked(Vec<Role>),

@@ -274,7 +274,7 @@ fn on_transaction(event: XactEvent::Type) {
         }
     }
     match (event, TRANSACTION.get()) {
-        // The first transaction is that of the login, after which the client is told whether it can write.
+        // The first transaction is that of the login, after which the client learns whether it can write.
         (XactEvent::XACT_EVENT_PRE_COMMIT, _) if IS_FENCED.get().is_none() => {
             IS_FENCED.set(Some(is_fenced()))
         }

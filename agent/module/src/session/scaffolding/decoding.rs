@@ -13,7 +13,7 @@ use pgrx::pg_sys::{
 use std::ffi::c_int;
 use std::ptr::null_mut;
 
-/// Their records bring all changes and messages.
+/// The resource managers whose records carry all changes and messages.
 const WRAPPED: [RmgrIds::Type; 3] = [
     RmgrIds::RM_HEAP_ID,
     RmgrIds::RM_HEAP2_ID,

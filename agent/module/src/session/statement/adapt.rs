@@ -1,6 +1,7 @@
 //! Adapts another node's statement to this one.
 //!
-//! What it drops may be missing here: an invalid index, for example. Each node keeps its own range of a sequence.
+//! The object that it drops may be missing here: an invalid index, for example. Each node keeps its own range of a
+//! sequence.
 
 use crate::mesh::scope;
 use crate::pg;

@@ -1,4 +1,4 @@
-//! What the SQL functions need to know of a statement. `functions/statement/module.sql` lists the facts.
+//! The facts of a statement that the SQL functions need. `functions/statement/module.sql` lists the facts.
 
 use super::event_triggers;
 use super::parser::Token;

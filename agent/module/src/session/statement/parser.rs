@@ -23,7 +23,7 @@ pub enum Word {
 
 #[derive(Debug, Clone)]
 pub struct Token {
-    /// Its bytes in the text.
+    /// The bytes in the text.
     pub span: Range<usize>,
     pub word: Word,
 }

@@ -6,7 +6,7 @@ use crate::pg::{self, parameters};
 use pgrx::pg_sys::{self, GucContext, GucSource, Oid};
 use std::ffi::{CStr, CString, c_int};
 
-/// These change what a statement means. The search path comes first.
+/// Settings that change what a statement means. The search path comes first.
 const MEANINGFUL: &[&CStr] = &[
     c"search_path",
     c"array_nulls",
@@ -19,7 +19,7 @@ const MEANINGFUL: &[&CStr] = &[
     c"xmloption",
 ];
 
-/// These change what its expressions return, or where its relations are stored.
+/// Settings that change what a statement's expressions return, or where its relations are stored.
 const EVALUATING: &[&CStr] = &[
     c"backslash_quote",
     c"bytea_output",
@@ -37,10 +37,11 @@ const READERS: [u32; 3] = [2077, 3294, 2084];
 
 /// Entries of the form `name=value`, from before the statement.
 pub struct Settings {
-    /// Those that every release understands.
+    /// The settings that every release understands.
     pub basic: Vec<Vec<u8>>,
     pub evaluating: Vec<Vec<u8>>,
-    /// Those of the application and of extensions. They may be secrets, so they travel only if they may have been read.
+    /// The settings of the application and of extensions. They may be secrets, so they travel only if they may have
+    /// been read.
     pub custom: Vec<Vec<u8>>,
 }
 

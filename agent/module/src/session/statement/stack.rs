@@ -18,7 +18,7 @@ use std::cell::RefCell;
 use std::ffi::{CStr, CString, c_char, c_int, c_void};
 use std::rc::Rc;
 
-/// These fire event triggers, and change nothing that is replicated as a schema change.
+/// Statements that fire event triggers, and change nothing that is replicated as a schema change.
 const LOCAL: &[NodeTag] = &[
     NodeTag::T_AlterSubscriptionStmt,
     NodeTag::T_CreateSubscriptionStmt,
@@ -44,7 +44,7 @@ struct Frame {
     event_trigger: Option<bool>,
 }
 
-/// What the event triggers know of a statement.
+/// A statement as the event triggers see it.
 pub struct Captured {
     pub facts: Vec<u8>,
     /// `None` if an extension has run the statement without its text.

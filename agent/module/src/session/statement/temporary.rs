@@ -6,7 +6,7 @@ use crate::pg::tree::{Node, RelationName, Tree, Typed};
 use pgrx::pg_sys::{self, InvalidOid, Oid};
 use std::ffi::CString;
 
-/// What a statement is about, as far as its names tell before it runs.
+/// The object of a statement, as far as its names show before it runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Subject {
     /// Nothing that another session does can make it touch a permanent object.

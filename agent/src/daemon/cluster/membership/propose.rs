@@ -30,13 +30,13 @@ const TRIES_MAX: u32 = 20;
 /// with each.
 const PAUSE_MS: u64 = 50;
 
-/// Between two looks for a change that somebody began and nobody has finished.
+/// The interval of the check for an abandoned proposal.
 const FINISH_PERIOD: Duration = Duration::from_secs(5);
 
 /// How a proposal ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Outcome {
-    /// The wish has come true.
+    /// The requested change was decided.
     Done,
     /// Too few members agree.
     Missing(TooFew),
@@ -46,10 +46,10 @@ pub(super) enum Outcome {
     Removed,
 }
 
-/// What is proposed, and whom it is about.
+/// A proposal, and the node that it concerns.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct RemovalTarget {
-    /// Who is removed; it isn't asked, unless it is this node.
+    /// The node to remove. It doesn't vote, unless it is this node.
     pub(super) node: NodeId,
     /// Is it removed although it answers?
     pub(super) alive: bool,
@@ -259,7 +259,7 @@ pub async fn finish_abandoned(node: Arc<ClusterContext>) {
             .cluster
             .with_roster(|roster| node.member_votes.undecided(roster));
         let link = undecided.flatten().map(|change| change.link);
-        // One that was there at the last look as well is nobody's any more.
+        // A proposal that was already open at the last check is abandoned.
         if link.is_some() && link == seen {
             match propose_change(&node, Proposer::new(node.id(), None, false), None).await {
                 Ok(outcome) => info!("a change of the membership was left undecided: {outcome:?}"),

@@ -35,7 +35,7 @@ pub(in crate::daemon::failover) struct LeaseHost<'a> {
     connection: Mutex<Option<HomeConnection>>,
 }
 
-/// What a witness says of the lease of its server.
+/// The lease state of a witness, which has no server.
 const NO_LEASE: ServerLease = ServerLease {
     term: 0,
     phase: Phase::Closed,

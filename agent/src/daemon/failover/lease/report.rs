@@ -1,4 +1,4 @@
-//! What `status` says about the lease of the home.
+//! Findings about the home's lease.
 
 use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::context::FailoverContext;

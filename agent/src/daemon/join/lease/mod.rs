@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Between two looks for a lease that has run out.
+/// The interval of the check for an expired lease.
 const EXPIRY_PERIOD: Duration = Duration::from_secs(2);
 
 /// How often a joiner's record is looked for while it asks for the lease, and the time between.
@@ -124,7 +124,7 @@ fn stage_as_source(node: &JoinContext, roster: &Roster) -> Stage {
     }
 }
 
-/// Waits a moment for the record of the node that asks, which is on its way beside the question.
+/// Waits briefly for the requester's record, which travels separately.
 async fn await_record(node: &AgentState, from: NodeId) {
     let unheard = |roster: &Roster| RequesterState::of(from, roster) == RequesterState::Nothing;
     for _ in 0..RECORD_POLLS {
@@ -187,7 +187,7 @@ pub async fn perform_step(
     result.map_err(|error| to_refusal(&error))
 }
 
-/// Gives up joiners whose lease has run out.
+/// Cleans up after joiners whose lease has expired.
 pub async fn expire_leases(node: Arc<JoinContext>) {
     loop {
         node.clocks.pulse(EXPIRY_PERIOD).await;

@@ -1,4 +1,4 @@
-//! What a member does for the joiner that holds its lease. Each step may come twice.
+//! The steps that a member performs for the holder of its join lease. Each step may come twice.
 
 use crate::daemon::join;
 use crate::daemon::state::agent::AgentState;
@@ -13,7 +13,7 @@ use std::sync::Arc;
 use thiserror::Error;
 use tokio::sync::MutexGuard;
 
-/// A node whose record says that it is a member asks as a joiner: a newer record is on its way.
+/// A node whose record says that it is a member asks as a joiner: a newer record is in transit.
 #[derive(Debug, Error)]
 #[error("{0} is known here as a ready member: its slots are in use")]
 pub(super) struct InUse(String);
@@ -82,8 +82,8 @@ pub(super) async fn apply_decided(
         }
         MemberStep::DropSlots => {
             drop_slots(&node.agent, joiner).await?;
-            // Its slots are gone, so what follows them starts anew as well. Only the joiner itself
-            // can ask for this: a record that says so may be old.
+            // The joiner's slots are gone, so the state that depends on them is reset too. Only the joiner itself can
+            // ask for this: a record that says so may be old.
             drop_subscription(&node.agent, joiner).await?;
             withdraw_commit(node, lease, joiner)
         }

@@ -41,7 +41,7 @@ pub(super) fn can_decide(participants: &Participants<'_>) -> bool {
         && (nodes.len() > 1 || participants.silent().is_empty())
 }
 
-/// What this node has done about members that are down.
+/// This node's reactions to members that are down.
 #[derive(Default)]
 pub(super) struct Absences {
     /// The members without which rows were parked; `None` until those of an earlier run are queued again.

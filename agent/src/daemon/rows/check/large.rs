@@ -159,7 +159,7 @@ async fn call_holder(
         .await?)
 }
 
-/// Gives up a large row that nobody has asked for any more.
+/// Frees a large row that is no longer requested.
 pub(super) async fn forget_unused(node: &RowsContext) {
     let now = node.clocks.mono();
     let mut held = node.rows.lock_large_row().await;
@@ -171,7 +171,7 @@ pub(super) async fn forget_unused(node: &RowsContext) {
     }
 }
 
-/// Who has the values, and the version's token there, where they don't come with the order.
+/// The node that has the values, and the version's token there, unless the order includes them.
 fn remote_holder(repair: &Repair) -> Option<(NodeId, u32)> {
     match repair.right.as_ref()?.content {
         Content::At(node, token) => Some((node, token)),

@@ -5,10 +5,10 @@ use pgaa_core::rows::{QueueReason, QueuedKey, RowResolution, check_rows};
 use pgaa_core::verify::{ComparisonFailure, Key, RepairMode, TableReport};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How often rows that are being written to are looked at again.
+/// The number of times that rows are checked while they are being written.
 const ROUNDS: u32 = 8;
 
-/// Tells of every row in the report what the rule says, and repairs them where that is wished.
+/// Adds each row's resolution to the report, and repairs the rows if requested.
 pub async fn explain_and_repair(
     participants: &Participants<'_>,
     left_out: &[String],

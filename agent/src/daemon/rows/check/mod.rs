@@ -180,11 +180,11 @@ async fn repeat_turns(node: &Arc<RowsContext>) {
     }
 }
 
-/// What is known from turn to turn.
+/// The state between two iterations.
 struct CheckState {
     /// Own deletes are remembered.
     remembered: bool,
-    /// Something may be in the list.
+    /// The queue may have entries.
     may_have_queued: bool,
     /// The schema changes that were here at the last turn.
     schema_changes: u64,
@@ -236,7 +236,7 @@ async fn run_once(node: &Arc<RowsContext>, state: &mut CheckState) -> anyhow::Re
         node.record_event(EventKind::RowsNotNamed, text);
     }
     let rest = if deletes.churn { CHURN } else { REST };
-    // One that leaves goes when a look says that nothing is left.
+    // A leaving node goes when a check finds the queue empty.
     state.may_have_queued |= deletes.queued > 0 || leaves;
     // A schema change may have queued rows.
     state.may_have_queued |=
@@ -329,12 +329,12 @@ async fn check_queue(
     })
 }
 
-/// What a round leaves in the list. Only open rows keep whole tables waiting.
+/// The rows that a round leaves in the queue. Only open rows keep whole tables waiting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Remaining {
     /// Rows that are not the same yet.
     Open,
-    /// Those alone that wait for people.
+    /// Only rows that wait for an operator.
     AwaitingOperator,
     /// Rows that are the same everywhere, until orders to repair them have ended.
     Equal,
@@ -407,8 +407,8 @@ async fn dequeue_equal(participants: &Participants<'_>, equal: &[QueuedRow]) -> 
     Ok(())
 }
 
-/// What a node that is gone has sent may still be applied somewhere, behind no fence: a row that is the
-/// same everywhere now needn't be so then, and what was known of it would be gone.
+/// Names a removed node whose changes may still be applied somewhere. No fence covers them, so a row that is equal now
+/// must stay queued.
 fn trailing_removed_node(node: &AgentState) -> Option<String> {
     let trails = |roster: &Roster| {
         let (follower, gone) = follower_of_removed(roster)?;

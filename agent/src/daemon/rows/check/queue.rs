@@ -11,7 +11,7 @@ use pgaa_core::rows::{Comparable, QueueReason, QueuedKey, classify_table};
 use pgaa_core::verify::Key;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Those whose tables can be compared now. Of tables that are gone nothing is compared any more; of others,
+/// Keeps the rows whose tables can be compared now. Of tables that are gone nothing is compared any more; of others,
 /// which are being created or changed, it is later.
 pub(super) async fn comparable_now(
     node: &RowsContext,
@@ -59,8 +59,8 @@ pub(super) fn by_table(queued: &[QueuedRow]) -> BTreeMap<String, Vec<Key>> {
     tables
 }
 
-/// Those whose keys have as many columns as the primary keys of their tables. Of others the tables have got other
-/// primary keys since.
+/// Keeps the rows whose keys have as many columns as the primary keys of their tables. Of others the tables have got
+/// other primary keys since.
 pub(super) async fn with_present_keys(
     node: &RowsContext,
     queued: Vec<QueuedRow>,
@@ -82,8 +82,8 @@ async fn compare_tables_of(node: &RowsContext, rows: &[QueuedRow]) -> anyhow::Re
     Ok(node.postgres.rows.settle_queued_keys(rows).await?)
 }
 
-/// Those whose keys are written as the server writes them. The others are named anew, so that each
-/// row is in the list but once.
+/// Keeps the rows whose keys are written as the server writes them. The others are queued again in that form, so that
+/// each row is queued only once.
 pub(super) async fn keep_canonical(
     node: &RowsContext,
     queued: Vec<QueuedRow>,

@@ -96,7 +96,7 @@ pub(super) async fn close_corrected(node: &Arc<RowsContext>) -> anyhow::Result<(
     }
     let corrected = corrected_incidents(node, candidates).await?;
     if i64::try_from(open.len()) == Ok(RECHECKED_MAX) {
-        // Those beyond the limit of a query are not recorded yet.
+        // The orphans beyond the limit of a query are not recorded yet.
         let tables: BTreeSet<String> = corrected.iter().map(|one| one.table.clone()).collect();
         orphans::find_orphans(&participants, &Vec::from_iter(tables), false).await;
     }

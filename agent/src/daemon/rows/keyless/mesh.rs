@@ -30,7 +30,7 @@ impl<'a> MemberTable<'a> {
         }
     }
 
-    /// What decides a repair.
+    /// The rule that decides a repair.
     pub fn reason(&self) -> Reason {
         self.participants
             .chosen()

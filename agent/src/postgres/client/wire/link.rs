@@ -1,8 +1,8 @@
 //! The way to a server: a Unix socket, or TCP with TLS, as the words of a connection string say
 //! ("Database Connection Control Functions" in libpq's manual).
 //!
-//! TLS is always `verify-full`: the certificate must be signed by one of `sslrootcert` and name the
-//! host. The files are read anew for each connection, as libpq does.
+//! TLS is always `verify-full`: the certificate must be signed by one of `sslrootcert` and name the host. The files are
+//! read for each connection, as libpq does.
 
 use super::{ConnectionOptions, WireError};
 use nix::sys::socket::{setsockopt, sockopt};
@@ -21,7 +21,7 @@ use zeroize::Zeroizing;
 /// TLS asks for a few KiB at a time, and each time would be a call of the kernel.
 const READ_AHEAD: usize = 256 * 1024;
 
-/// What bytes come and go through.
+/// A byte stream to a server.
 pub(super) trait Link: AsyncRead + AsyncWrite + Unpin + Send + Sync {}
 
 impl<T: AsyncRead + AsyncWrite + Unpin + Send + Sync> Link for T {}
@@ -34,7 +34,7 @@ fn required_keyword<'a>(
     found.ok_or(WireError::Unfit(name))
 }
 
-/// Which server that is, for people.
+/// The server's address, for messages.
 pub(super) fn describe_server(words: &ConnectionOptions) -> String {
     let word = |name: &str| words.get(name).map(String::as_str);
     let host = word("hostaddr").or(word("host")).unwrap_or_default();
@@ -115,7 +115,7 @@ fn tune_socket(tcp: &TcpStream, words: &ConnectionOptions) -> io::Result<()> {
     Ok(())
 }
 
-/// Whom to believe, and what to show.
+/// The TLS configuration: the trusted CAs, and the client certificate.
 fn tls_config(words: &ConnectionOptions) -> io::Result<ClientConfig> {
     let mut roots = RootCertStore::empty();
     for certificate in read_certificates(words, "sslrootcert")? {

@@ -13,7 +13,7 @@ const BYTES_MAX: usize = 16 * 1024 * 1024;
 /// A message's kind and length.
 const HEAD: usize = 5;
 
-/// What a message says.
+/// The type of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum MessageKind {
     /// Let in, or asked for something.
@@ -28,20 +28,20 @@ pub(super) enum MessageKind {
     CopyOut,
     /// A statement is done.
     Complete,
-    /// What nobody here asks about: settings, notices, descriptions.
+    /// An ignored message: settings, notices, descriptions.
     Other,
 }
 
-/// What a server says when it refuses.
+/// A server's error response.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ServerRefusal {
     /// SQLSTATE.
     pub sqlstate: String,
-    /// Its words.
+    /// The server's error message.
     pub message: String,
     /// More of them.
     pub detail: Option<String>,
-    /// What may help.
+    /// The server's hint.
     pub hint: Option<String>,
 }
 
@@ -112,7 +112,7 @@ pub(super) fn parse_row(mut body: &[u8]) -> Option<Vec<String>> {
     Some(values)
 }
 
-/// What a refusal says: fields of one letter each, with a zero byte behind each.
+/// Parses an error response: fields of one letter each, with a zero byte behind each.
 pub(super) fn parse_refusal(body: &[u8]) -> ServerRefusal {
     let mut refusal = ServerRefusal::default();
     for field in body.split(|byte| *byte == 0) {
@@ -134,7 +134,7 @@ pub(super) fn parse_refusal(body: &[u8]) -> ServerRefusal {
 /// Where the rows of a copy stand.
 #[derive(Debug, Default)]
 pub(super) struct RowMessages {
-    /// What is still to come of the row that has begun.
+    /// The remaining bytes of the current row.
     left: usize,
 }
 

@@ -41,7 +41,7 @@ pub enum WireError {
     /// No connection could be made.
     #[error("no connection to {address}")]
     Unreachable {
-        /// Which server.
+        /// The server's address, for messages.
         address: String,
         /// Why not.
         source: io::Error,
@@ -49,7 +49,7 @@ pub enum WireError {
     /// It was not ready in time.
     #[error("{address} was not ready for a query within {} s", within.as_secs())]
     TimedOut {
-        /// Which server.
+        /// The server's address, for messages.
         address: String,
         /// How long it was waited for.
         within: Duration,
@@ -57,7 +57,7 @@ pub enum WireError {
     /// The connection broke.
     #[error("the connection to {address} broke")]
     Lost {
-        /// Which server.
+        /// The server's address, for messages.
         address: String,
         /// Why.
         source: io::Error,
@@ -65,17 +65,17 @@ pub enum WireError {
     /// It said no.
     #[error("{address} refused: {refusal}")]
     Refused {
-        /// Which server.
+        /// The server's address, for messages.
         address: String,
-        /// Its words.
+        /// The server's error message.
         refusal: ServerRefusal,
     },
     /// It said something that doesn't fit.
     #[error("{address} answered {found}")]
     Unexpected {
-        /// Which server.
+        /// The server's address, for messages.
         address: String,
-        /// What.
+        /// The unexpected answer.
         found: String,
     },
 }
@@ -84,13 +84,13 @@ pub enum WireError {
 pub(in crate::postgres) struct Wire {
     link: Box<dyn Link>,
     address: String,
-    /// What has come and wasn't read yet.
+    /// The received bytes that weren't read yet.
     have: BytesMut,
     /// Where the rows of a copy stand.
     rows: RowMessages,
 }
 
-/// What a connection string says.
+/// The keywords and values of a connection string.
 pub(in crate::postgres) type ConnectionOptions = BTreeMap<String, String>;
 
 impl Wire {
@@ -171,8 +171,8 @@ impl Wire {
         }
     }
 
-    /// Sends statements, whose answers are read later. Several may be on their way: the server
-    /// answers them one after the other.
+    /// Sends statements, whose answers are read later. Several may be pipelined: the server answers them one after the
+    /// other.
     pub(in crate::postgres) async fn send_query(&mut self, text: &str) -> Result<(), WireError> {
         let mut query = BytesMut::new();
         frontend::query(text, &mut query).map_err(|_| WireError::ZeroByte)?;

@@ -200,7 +200,7 @@ impl<'a> List<'a> {
         self.at_least(
             "max_worker_processes",
             8,
-            // Supervisor and a manager per database that is looked at, apply workers and receivers.
+            // The supervisor, a manager for each scanned database, apply workers and receivers.
             2 + 2 * others + WORKERS_SPARE,
             "an apply worker and a receiver per peer, and pglogical's own; the rest is for parallel queries",
         );
@@ -267,7 +267,7 @@ impl<'a> List<'a> {
         );
     }
 
-    /// Who writes only on the home (`[writes]`). In the file, so that it holds from the server's start.
+    /// Adds the roles that write only on the home (`[writes]`). In the file, so that it holds from the server's start.
     fn add_writes(&mut self) {
         let settings = self.inputs.settings;
         if !settings.writes.has_lease() {
@@ -522,7 +522,7 @@ const WORKERS_SPARE: u32 = 12;
 /// PostgreSQL's default, below which bdr#233 was seen.
 const SENDER_TIMEOUT_MS_MIN: i64 = 60_000;
 
-/// Who sets one of these has an opinion on logging.
+/// Settings by which an operator takes charge of logging.
 const LOGGING: [&str; 6] = [
     "logging_collector",
     "log_destination",
@@ -534,7 +534,7 @@ const LOGGING: [&str; 6] = [
 
 const ACTIVE_ORIGINS: &str = "max_active_replication_origins";
 
-/// Those of our settings that only a restart changes (`pg_settings.context = 'postmaster'`).
+/// The settings of ours that only a restart changes (`pg_settings.context = 'postmaster'`).
 const RESTART: [&str; 12] = [
     ACTIVE_ORIGINS,
     "wal_level",

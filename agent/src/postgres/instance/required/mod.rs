@@ -1,4 +1,4 @@
-//! Which settings the mesh needs on this server, and why.
+//! The settings that the mesh needs on this server, and why.
 //!
 //! Pure: policy, the disk's size, what the server knows and what the operator's files say come
 //! in, a list comes out. What an operator configured is merged with or left alone, never
@@ -16,7 +16,7 @@ mod list;
 #[cfg(test)]
 mod tests;
 
-/// What holds for a setting to be right, in the words of `pg_settings.setting`.
+/// The condition for a valid value, in the format of `pg_settings.setting`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Rule {
     /// One of these.
@@ -67,9 +67,9 @@ impl Rule {
 pub struct Item {
     /// The setting.
     pub name: &'static str,
-    /// What our file says; `None` where the operator's own value serves, or is not ours to change.
+    /// The value in our file; `None` where the operator's own value serves, or is not ours to change.
     pub value: Option<String>,
-    /// What is right.
+    /// The condition for a valid value.
     pub rule: Rule,
     /// Does a change need a restart?
     pub needs_restart: bool,
@@ -78,7 +78,7 @@ pub struct Item {
 }
 
 impl Item {
-    /// What is needed, for people.
+    /// A description of the requirement.
     #[must_use]
     pub fn in_words(&self) -> String {
         match (&self.rule, &self.value) {
@@ -91,25 +91,25 @@ impl Item {
     }
 }
 
-/// What is off because the operator configured something else.
+/// A feature that the operator's configuration disables.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Note {
-    /// What doesn't work: "backups", "certificates".
+    /// The disabled feature: "backups", "certificates".
     pub feature: &'static str,
     /// Why, with the place.
     pub why: String,
-    /// What to do about it.
+    /// The remedy.
     pub remedy: String,
 }
 
 /// The whole list.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RequiredSettings {
-    /// What is needed.
+    /// The required settings.
     pub items: Vec<Item>,
     /// The operator's `[parameters]`, unless an item has taken them in.
     pub parameters: Parameters,
-    /// What is off.
+    /// The features that the operator's configuration disables.
     pub notes: Vec<Note>,
     /// The server module; `None` where it is not checked.
     pub module: Option<Preload>,
@@ -123,7 +123,7 @@ impl RequiredSettings {
     }
 }
 
-/// What the list depends on.
+/// The inputs of the list.
 #[derive(Debug, Clone, Copy)]
 pub struct SettingInputs<'a> {
     /// The configuration.
@@ -142,13 +142,13 @@ pub struct SettingInputs<'a> {
     pub requires_module: bool,
     /// `[parameters]`, without those that this server refuses.
     pub parameters: &'a Parameters,
-    /// What archives the WAL, where this node owns the backups.
+    /// The archive command, if this node owns the backups.
     pub archive: Option<&'a str>,
-    /// Whom commits wait for; empty: nobody.
+    /// The standbys that commits wait for; may be empty.
     pub standbys: &'a str,
     /// Do they confirm a commit before they have applied it?
     pub confirms_stored: bool,
-    /// What the operator's files say.
+    /// The assignments in the operator's files.
     pub foreign: &'a BTreeMap<String, Assigned>,
     /// The `max_slot_wal_keep_size` that was written before, bytes: it stays while it is near
     /// enough, for the free bytes of a disk differ at every look.

@@ -163,7 +163,8 @@ impl<'a> ConflictingRowSearch<'a> {
         try_join_all(pending).await
     }
 
-    /// Locks and transactions that met are a race; a unique column has a rival; anything else won't pass by itself.
+    /// Classifies an error: a lock or serialisation failure is a race, a unique violation has a conflicting row, and
+    /// anything else is permanent.
     async fn classify_error(
         &self,
         repair: &Repair,
