@@ -4,10 +4,10 @@
 
 use libfuzzer_sys::fuzz_target;
 use pgaa_agent::trust::PeerName;
-use pgaa_agent::trust::names::{common_name, parse, peer_name};
+use pgaa_agent::trust::names::{common_name, parse_certificate, peer_name};
 
 fuzz_target!(|der: &[u8]| {
-    let Ok(certificate) = parse(der) else {
+    let Ok(certificate) = parse_certificate(der) else {
         return;
     };
     let Ok(name) = peer_name(&certificate) else {

@@ -2,7 +2,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use pgaa_agent::config::{Sources, MachineFacts, load, show};
+use pgaa_agent::config::{MachineFacts, Sources, load, show_effective};
 use std::fs::{self, File};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
@@ -38,13 +38,13 @@ fuzz_target!(|content: &[u8]| {
     };
     match load(&Sources::single(&file), &surroundings) {
         Ok(loaded) => {
-            let shown = show(&loaded.merged, true);
+            let shown = show_effective(&loaded.merged, true);
             assert!(
                 shown.contains("cluster"),
                 "settings without a cluster: {shown}"
             );
             // What is shown is configuration again, and means the same.
-            let file = file_with(show(&loaded.merged, false).as_bytes());
+            let file = file_with(show_effective(&loaded.merged, false).as_bytes());
             let again = load(&Sources::single(&file), &surroundings).expect("own words are read");
             assert_eq!(again.settings, loaded.settings);
         }

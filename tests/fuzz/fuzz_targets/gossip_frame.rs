@@ -7,7 +7,7 @@
 
 use libfuzzer_sys::fuzz_target;
 use pgaa_agent::gossip::frame::{FrameError, Opener, SALT_BYTES, Sealer};
-use pgaa_agent::trust::keyring::{KEY_BYTES, GossipKey, Keyring};
+use pgaa_agent::trust::keyring::{GossipKey, KEY_BYTES, Keyring};
 use pgaa_core::ids::NodeId;
 use uuid::Uuid;
 

@@ -2,15 +2,15 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use pgaa_agent::postgres::instance::conf::{parse, quote, split_list};
+use pgaa_agent::postgres::instance::conf::{parse_assignments, quote_value, split_list};
 
 fuzz_target!(|text: &str| {
     let lines = text.lines().count();
-    for (line, name, value) in parse(text) {
+    for (line, name, value) in parse_assignments(text) {
         assert!((1..=lines).contains(&line), "line {line} of {lines}");
-        let written = format!("{name} = {}", quote(&value));
+        let written = format!("{name} = {}", quote_value(&value));
         assert_eq!(
-            parse(&written),
+            parse_assignments(&written),
             [(1, name, value.clone())],
             "{written:?} means something else"
         );
