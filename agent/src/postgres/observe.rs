@@ -6,7 +6,7 @@
 
 use super::client::purpose::Purpose;
 use super::client::session::ServerAddress;
-use super::client::session::{Session, SqlError, column, error_chain, sql};
+use super::client::session::{Session, SqlError, column, error_chain, scalar, sql};
 use super::instance::audit::{self, Audit};
 use super::instance::required::RequiredSettings;
 use super::instance::setting_rows;
@@ -524,13 +524,13 @@ fn to_lsn(position: PgLsn) -> Lsn {
 async fn read_server(session: &Session, facts: &mut PostgresFacts) -> Result<bool, SqlError> {
     let sql = sql!("server");
     let row = session.row(&sql, &[]).await?;
-    facts.version_num = column::<i32>(sql.name, &row, 0)?.unsigned_abs();
-    facts.in_recovery = column(sql.name, &row, 1)?;
-    facts.system_identifier = column::<i64>(sql.name, &row, 2)?.cast_unsigned();
-    facts.wal = to_lsn(column(sql.name, &row, 3)?);
-    facts.pglogical = column(sql.name, &row, 4)?;
-    facts.is_ordered = column(sql.name, &row, 6)?;
-    column(sql.name, &row, 5)
+    facts.version_num = column::<i32>(sql.name, &row, "version_num")?.unsigned_abs();
+    facts.in_recovery = column(sql.name, &row, "in_recovery")?;
+    facts.system_identifier = column::<i64>(sql.name, &row, "system_identifier")?.cast_unsigned();
+    facts.wal = to_lsn(column(sql.name, &row, "wal")?);
+    facts.pglogical = column(sql.name, &row, "pglogical")?;
+    facts.is_ordered = column(sql.name, &row, "is_ordered")?;
+    column(sql.name, &row, "has_schema")
 }
 
 type Local = (Option<DataEpoch>, Option<(String, String)>);
@@ -538,9 +538,9 @@ type Local = (Option<DataEpoch>, Option<(String, String)>);
 async fn read_local(session: &Session) -> Result<Local, SqlError> {
     let sql = sql!("local");
     let row = session.row(&sql, &[]).await?;
-    let epoch: Option<Uuid> = column(sql.name, &row, 0)?;
-    let name: Option<String> = column(sql.name, &row, 1)?;
-    let dsn: Option<String> = column(sql.name, &row, 2)?;
+    let epoch: Option<Uuid> = column(sql.name, &row, "epoch")?;
+    let name: Option<String> = column(sql.name, &row, "node_name")?;
+    let dsn: Option<String> = column(sql.name, &row, "if_dsn")?;
     Ok((epoch.map(DataEpoch), name.zip(dsn)))
 }
 
@@ -549,14 +549,14 @@ async fn read_slots(session: &Session) -> Result<BTreeMap<String, SlotFacts>, Sq
     let rows = session.rows(&sql, &[]).await?;
     let slot = |row: &Row| {
         let facts = SlotFacts {
-            active: column(sql.name, row, 1)?,
-            wal_status: column(sql.name, row, 2)?,
-            retained_bytes: column::<i64>(sql.name, row, 3)?.unsigned_abs(),
-            confirmed: to_lsn(column(sql.name, row, 4)?),
-            sender: column(sql.name, row, 5)?,
+            active: column(sql.name, row, "active")?,
+            wal_status: column(sql.name, row, "wal_status")?,
+            retained_bytes: column::<i64>(sql.name, row, "retained_bytes")?.unsigned_abs(),
+            confirmed: to_lsn(column(sql.name, row, "confirmed")?),
+            sender: column(sql.name, row, "active_pid")?,
             recreated: false,
         };
-        Ok((column(sql.name, row, 0)?, facts))
+        Ok((column(sql.name, row, "slot_name")?, facts))
     };
     rows.iter().map(slot).collect()
 }
@@ -568,22 +568,22 @@ async fn read_subscriptions(
     let sql = sql!("subscriptions");
     let rows = session.rows(&sql, &[]).await?;
     let subscription = |row: &Row| {
-        let status: Option<i8> = column(sql.name, row, 6)?;
+        let status: Option<i8> = column(sql.name, row, "status")?;
         let facts = SubscriptionFacts {
-            provider: column(sql.name, row, 1)?,
-            slot: column(sql.name, row, 2)?,
-            enabled: column(sql.name, row, 3)?,
-            worker: column(sql.name, row, 4)?,
-            forwards_nothing: column(sql.name, row, 5)?,
+            provider: column(sql.name, row, "node_name")?,
+            slot: column(sql.name, row, "sub_slot_name")?,
+            enabled: column(sql.name, row, "sub_enabled")?,
+            worker: column(sql.name, row, "worker")?,
+            forwards_nothing: column(sql.name, row, "forwards_nothing")?,
             sync_status: status.map(|status| char::from(status.cast_unsigned())),
-            origin: column(sql.name, row, 7)?,
-            dsn: column(sql.name, row, 8)?,
-            position: to_lsn(column(sql.name, row, 9)?),
-            order: routes::order_facts(sql.name, row, 11)?,
+            origin: column(sql.name, row, "origin")?,
+            dsn: column(sql.name, row, "dsn")?,
+            position: to_lsn(column(sql.name, row, "position")?),
+            order: routes::order_facts(sql.name, row)?,
         };
-        Ok((column(sql.name, row, 0)?, facts))
+        Ok((column(sql.name, row, "sub_name")?, facts))
     };
-    let count = |row: &Row| row.try_get::<_, &str>(10).ok()?.parse().ok();
+    let count = |row: &Row| row.try_get::<_, &str>("anomalies").ok()?.parse().ok();
     let subscriptions = rows.iter().map(subscription).collect::<Result<_, _>>()?;
     Ok((subscriptions, rows.iter().filter_map(count).max()))
 }
@@ -593,13 +593,13 @@ async fn read_heartbeats(session: &Session) -> Result<Vec<(NodeId, HeartbeatFact
     let rows = session.rows(&sql, &[]).await?;
     let heartbeat = |row: &Row| {
         let facts = HeartbeatFacts {
-            epoch: DataEpoch(column(sql.name, row, 1)?),
-            number: column::<i64>(sql.name, row, 2)?.unsigned_abs(),
-            sent_at: Wall(column(sql.name, row, 3)?),
-            lag_ms: column(sql.name, row, 4)?,
+            epoch: DataEpoch(column(sql.name, row, "epoch")?),
+            number: column::<i64>(sql.name, row, "number")?.unsigned_abs(),
+            sent_at: Wall(column(sql.name, row, "sent_at")?),
+            lag_ms: column(sql.name, row, "lag_ms")?,
             seen_at: Mono::default(),
         };
-        Ok((NodeId(column(sql.name, row, 0)?), facts))
+        Ok((NodeId(column(sql.name, row, "node")?), facts))
     };
     rows.iter().map(heartbeat).collect()
 }
@@ -624,7 +624,7 @@ fn stamp_heartbeats(
 
 async fn read_activity(session: &Session) -> Result<i64, SqlError> {
     let sql = sql!("activity");
-    column(sql.name, &session.row(&sql, &[]).await?, 0)
+    scalar(sql.name, &session.row(&sql, &[]).await?)
 }
 
 async fn catalog_changes(
@@ -636,7 +636,13 @@ async fn catalog_changes(
     }
     let sql = sql!("catalog_changes");
     let row = session.row(&sql, &[]).await?;
-    Ok(column::<Option<i64>>(sql.name, &row, 0)?.zip(Some(column(sql.name, &row, 1)?)))
+    Ok(
+        column::<Option<i64>>(sql.name, &row, "changes")?.zip(Some(column(
+            sql.name,
+            &row,
+            "config_loaded_at",
+        )?)),
+    )
 }
 
 async fn read_fingerprint(session: &Session, prepared: bool) -> Result<String, SqlError> {
@@ -645,12 +651,14 @@ async fn read_fingerprint(session: &Session, prepared: bool) -> Result<String, S
     let catalogs = session.row(&sql, &[]);
     let (row, sets) = if prepared {
         let (row, sets) = tokio::try_join!(catalogs, session.row(&set, &[]))?;
-        (row, column::<String>(set.name, &sets, 0)?)
+        (row, scalar::<String>(set.name, &sets)?)
     } else {
         (catalogs.await?, String::new())
     };
-    let (classes, columns): (String, String) =
-        (column(sql.name, &row, 0)?, column(sql.name, &row, 1)?);
+    let (classes, columns): (String, String) = (
+        column(sql.name, &row, "classes")?,
+        column(sql.name, &row, "attributes")?,
+    );
     Ok(format!("{classes} {columns} {sets}"))
 }
 
@@ -674,12 +682,12 @@ async fn hba_errors(session: &Session, version_num: u32) -> Result<Vec<String>, 
     let mut errors = Vec::new();
     let hba = sql!("hba_errors");
     for row in session.rows(&hba, &[]).await? {
-        errors.push(column(hba.name, &row, 0)?);
+        errors.push(scalar(hba.name, &row)?);
     }
     if version_num >= 150_000 {
         let ident = sql!("ident_errors");
         for row in session.rows(&ident, &[]).await? {
-            errors.push(column(ident.name, &row, 0)?);
+            errors.push(scalar(ident.name, &row)?);
         }
     }
     Ok(errors)

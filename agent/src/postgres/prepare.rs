@@ -4,7 +4,7 @@
 //! Must not touch anything of the user's.
 
 use super::client::purpose::Purpose;
-use super::client::session::{Session, SqlError, column, sql};
+use super::client::session::{Session, SqlError, column, scalar, sql};
 use super::{OWN_SET, schema};
 use crate::postgres::client::pool::Pool;
 use crate::postgres::ddl::Ddl;
@@ -49,8 +49,10 @@ impl Setup {
         self.pool.migrated.store(true, Ordering::Relaxed);
         let sql = sql!("claim");
         let row = session.row(&sql, &[&node.0]).await?;
-        let (holder, epoch): (Uuid, Uuid) =
-            (column(sql.name, &row, 0)?, column(sql.name, &row, 1)?);
+        let (holder, epoch): (Uuid, Uuid) = (
+            column(sql.name, &row, "node")?,
+            column(sql.name, &row, "epoch")?,
+        );
         session.rows(&sql!("server_adopt"), &[&false]).await?;
         self.pool.give_back(session);
         self.pool.note_change();
@@ -121,6 +123,6 @@ impl Setup {
         session.commit().await?;
         self.pool.give_back(session);
         self.pool.note_change();
-        column(sql.name, &row, 0)
+        scalar(sql.name, &row)
     }
 }

@@ -2,7 +2,7 @@
 
 use super::Archive;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{SqlError, column, sql};
+use crate::postgres::client::session::{SqlError, column, scalar, sql};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use pgaa_core::backup::archiving::ArchiverFacts;
@@ -14,19 +14,19 @@ impl Archive {
     pub async fn observe_archiver(&self) -> Result<ArchiverFacts, SqlError> {
         let sql = sql!("archiver");
         let row = self.pool.pooled(Purpose::Observe).row(&sql, &[]).await?;
-        let number = |at: usize| column::<Option<i64>>(sql.name, &row, at);
+        let number = |name| column::<Option<i64>>(sql.name, &row, name);
         let facts = ArchiverFacts {
-            enabled: column(sql.name, &row, 0)?,
-            command: column(sql.name, &row, 1)?,
-            library: column(sql.name, &row, 2)?,
-            place: column(sql.name, &row, 3)?,
-            segment_bytes: number(4)?.unwrap_or_default().unsigned_abs(),
-            waiting: number(5)?.unwrap_or_default().unsigned_abs(),
-            waiting_since: number(6)?.map(Wall),
-            archived_at: number(7)?.map(Wall),
-            archived: column(sql.name, &row, 8)?,
-            failed_at: number(9)?.map(Wall),
-            failed: column(sql.name, &row, 10)?,
+            enabled: column(sql.name, &row, "enabled")?,
+            command: column(sql.name, &row, "command")?,
+            library: column(sql.name, &row, "library")?,
+            place: column(sql.name, &row, "location")?,
+            segment_bytes: number("segment_bytes")?.unwrap_or_default().unsigned_abs(),
+            waiting: number("waiting")?.unwrap_or_default().unsigned_abs(),
+            waiting_since: number("oldest_ms")?.map(Wall),
+            archived_at: number("archived_ms")?.map(Wall),
+            archived: column(sql.name, &row, "last_archived_wal")?,
+            failed_at: number("failed_ms")?.map(Wall),
+            failed: column(sql.name, &row, "last_failed_wal")?,
         };
         Ok(facts)
     }
@@ -37,7 +37,7 @@ impl Archive {
     pub async fn end_archive_command(&self, word: &str, how: Signal) -> Result<usize, SqlError> {
         let sql = sql!("archiver_process");
         let rows = self.pool.pooled(Purpose::Observe).rows(&sql, &[]).await?;
-        let archiver = rows.first().map(|row| column::<i32>(sql.name, row, 0));
+        let archiver = rows.first().map(|row| scalar::<i32>(sql.name, row));
         let archiver = archiver.transpose()?;
         // Only what the archiver has started, and what a shell between them has.
         let mut reported = 0;

@@ -5,7 +5,7 @@
 use super::Archive;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::ServerAddress;
-use crate::postgres::client::session::{Session, Sql, SqlError, column, sql};
+use crate::postgres::client::session::{Session, Sql, SqlError, column, scalar, sql};
 use pgaa_core::time::Wall;
 
 /// The progress of a recovering server.
@@ -24,7 +24,10 @@ pub async fn recovery_progress(address: &ServerAddress) -> RecoveryProgress {
         let session = Session::open(address, "template1", Purpose::Observe).await?;
         let sql = sql!("recovery");
         let row = session.row(&sql, &[]).await?;
-        let (going, last) = (column(sql.name, &row, 0)?, column(sql.name, &row, 1)?);
+        let (going, last) = (
+            column(sql.name, &row, "in_recovery")?,
+            column(sql.name, &row, "last_replayed")?,
+        );
         Ok::<(bool, Option<String>), SqlError>((going, last))
     };
     match call.await {
@@ -45,11 +48,7 @@ impl Archive {
         session.rows(&sql!("subscriptions_detach"), &[]).await?;
         let missing = sql!("function_missing");
         for file in crate::postgres::schema::ROW_FUNCTIONS {
-            if column(
-                missing.name,
-                &session.row(&missing, &[&file.name]).await?,
-                0,
-            )? {
+            if scalar(missing.name, &session.row(&missing, &[&file.name]).await?)? {
                 session.script(file.name, file.text).await?;
             }
         }
@@ -60,7 +59,7 @@ impl Archive {
     pub async fn system_identifier(&self) -> Result<u64, SqlError> {
         let sql = sql!("system_identifier");
         let row = self.pool.pooled(Purpose::Observe).row(&sql, &[]).await?;
-        let text: String = column(sql.name, &row, 0)?;
+        let text: String = scalar(sql.name, &row)?;
         text.parse().map_err(|_| SqlError::Unexpected {
             what: sql.name,
             found: format!("{text:?} is no system identifier"),
@@ -81,9 +80,9 @@ impl Archive {
     async fn mark(&self, where_it_lies: &Sql) -> Result<(Wall, String), SqlError> {
         let session = self.pool.take(Purpose::Change).await?;
         let sql = sql!("commit_mark");
-        let before = column(sql.name, &session.row(&sql, &[]).await?, 0)?;
+        let before = column(sql.name, &session.row(&sql, &[]).await?, "at_ms")?;
         let row = session.row(where_it_lies, &[]).await?;
-        let segment = column(where_it_lies.name, &row, 0)?;
+        let segment = scalar(where_it_lies.name, &row)?;
         self.pool.give_back(session);
         Ok((Wall(before), segment))
     }
@@ -91,10 +90,9 @@ impl Archive {
     /// Does pgBackRest archive its WAL?
     pub async fn archives(&self) -> Result<bool, SqlError> {
         let sql = sql!("archives");
-        let answer = column(
+        let answer = scalar(
             sql.name,
             &self.pool.pooled(Purpose::Observe).row(&sql, &[]).await?,
-            0,
         )?;
         Ok(answer)
     }
@@ -103,17 +101,16 @@ impl Archive {
     pub async fn last_archived(&self) -> Result<Option<String>, SqlError> {
         let sql = sql!("wal_archived");
         let row = self.pool.pooled(Purpose::Observe).row(&sql, &[]).await?;
-        let answer = column(sql.name, &row, 0)?;
+        let answer = scalar(sql.name, &row)?;
         Ok(answer)
     }
 
     /// Has a mesh replicated this database?
     pub async fn is_of_a_mesh(&self) -> Result<bool, SqlError> {
         let sql = sql!("is_of_a_mesh");
-        column(
+        scalar(
             sql.name,
             &self.pool.pooled(Purpose::Observe).row(&sql, &[]).await?,
-            0,
         )
     }
 
@@ -133,6 +130,6 @@ impl Archive {
         }
         let sql = sql!("mesh_left");
         let rows = session.rows(&sql, &[]).await?;
-        rows.iter().map(|row| column(sql.name, row, 0)).collect()
+        rows.iter().map(|row| scalar(sql.name, row)).collect()
     }
 }

@@ -1,7 +1,7 @@
 //! The facts for `doctor`: of the local server, of another member's, and of any database. Only reads.
 
 use super::client::purpose::Purpose;
-use super::client::session::{APPLICATION_NAME, Sql, column, sql};
+use super::client::session::{APPLICATION_NAME, Sql, scalar, sql};
 use super::source::Source;
 use crate::postgres::client::pool::Pool;
 use anyhow::{Context, ensure};
@@ -30,7 +30,7 @@ impl Checkup {
 
     async fn document<T: DeserializeOwned>(&self, sql: &Sql) -> anyhow::Result<T> {
         let row = self.pool.pooled(Purpose::Long).row(sql, &[]).await?;
-        Ok(serde_json::from_str(column(sql.name, &row, 0)?)?)
+        Ok(serde_json::from_str(scalar(sql.name, &row)?)?)
     }
 }
 

@@ -1,7 +1,7 @@
 //! The sessions in the mesh's database, which the handles of all subjects share.
 
 use super::purpose::Purpose;
-use super::session::{Params, ServerAddress, Session, Sql, SqlError, column, sql};
+use super::session::{Params, ServerAddress, Session, Sql, SqlError, scalar, sql};
 use crate::config::Settings;
 use parking_lot::Mutex;
 use pgaa_core::policy::ConflictResolution;
@@ -140,11 +140,11 @@ pub(in crate::postgres) async fn supported_format(
     known: u32,
 ) -> Result<u32, SqlError> {
     let exists = sql!("migration_exists");
-    if !column::<bool>(exists.name, &session.row(&exists, &[]).await?, 0)? {
+    if !scalar::<bool>(exists.name, &session.row(&exists, &[]).await?)? {
         return Ok(0);
     }
     let made = sql!("migrations_made");
-    let found = column::<i32>(made.name, &session.row(&made, &[]).await?, 0)?.unsigned_abs();
+    let found = scalar::<i32>(made.name, &session.row(&made, &[]).await?)?.unsigned_abs();
     match found > known {
         true => Err(SqlError::AgentTooOld { found, known }),
         false => Ok(found),

@@ -14,6 +14,8 @@ use std::time::Duration;
 use thiserror::Error;
 use tokio::sync::{oneshot, watch};
 use tokio_postgres::error::SqlState;
+use tokio_postgres::row::RowIndex;
+use tokio_postgres::types::FromSql;
 use tokio_postgres::types::ToSql;
 use tokio_postgres::{Client, Config, CopyInSink, NoTls, Row, Statement};
 
@@ -484,7 +486,7 @@ impl Session {
         let rows = self.rows(sql, params).await?;
         let texts = rows
             .iter()
-            .map(|row| column::<Option<String>>(sql.name, row, 0));
+            .map(|row| scalar::<Option<String>>(sql.name, row));
         Ok(texts
             .collect::<Result<Vec<_>, _>>()?
             .into_iter()
@@ -536,11 +538,20 @@ fn rejection_message(error: &tokio_postgres::error::DbError) -> String {
     }
 }
 
-/// Column `index` of a row, as a `T`.
-pub(in crate::postgres) fn column<'r, T: tokio_postgres::types::FromSql<'r>>(
+/// Reads the value of a row that has one column.
+pub(in crate::postgres) fn scalar<'r, T: FromSql<'r>>(
     what: &'static str,
     row: &'r Row,
-    index: usize,
+) -> Result<T, SqlError> {
+    column(what, row, 0)
+}
+
+/// Reads a column by its name. Only queries that are generated for users' tables are read by position, because an alias
+/// there could capture a reference to a user's column.
+pub(in crate::postgres) fn column<'r, T: FromSql<'r>>(
+    what: &'static str,
+    row: &'r Row,
+    index: impl RowIndex + std::fmt::Display + Copy,
 ) -> Result<T, SqlError> {
     row.try_get(index).map_err(|error| SqlError::Unexpected {
         what,

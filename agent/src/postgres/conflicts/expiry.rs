@@ -2,7 +2,7 @@
 
 use super::Conflicts;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{SqlError, column, sql};
+use crate::postgres::client::session::{SqlError, column, scalar, sql};
 use serde::Serialize;
 use std::time::Duration;
 
@@ -43,7 +43,7 @@ impl Conflicts {
         let sql = sql!("expire_merge_states");
         loop {
             let row = self.pool.pooled(Purpose::Record).row(&sql, &[]).await?;
-            let seconds: Option<i32> = column(sql.name, &row, 0)?;
+            let seconds: Option<i32> = scalar(sql.name, &row)?;
             if seconds != Some(0) {
                 return Ok(seconds.map(|it| Duration::from_secs(it.unsigned_abs().into())));
             }
@@ -79,15 +79,12 @@ impl Conflicts {
                 )
                 .await?;
             let mut is_full = false;
-            for (index, sum) in [
-                &mut total.conflicts,
-                &mut total.repairs,
-                &mut total.incidents,
-            ]
-            .into_iter()
-            .enumerate()
-            {
-                let count: i64 = column(sql.name, &row, index)?;
+            for (name, sum) in [
+                ("conflicts", &mut total.conflicts),
+                ("repairs", &mut total.repairs),
+                ("incidents", &mut total.incidents),
+            ] {
+                let count: i64 = column(sql.name, &row, name)?;
                 *sum += count;
                 is_full |= Some(count) == batch;
             }

@@ -2,7 +2,7 @@
 
 use super::Conflicts;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{Params, SqlError, column, sql};
+use crate::postgres::client::session::{Params, SqlError, column, scalar, sql};
 use pgaa_core::conflicts::report::{ConflictCounts, HotSpot, ShownConflict, Suggestion};
 use pgaa_core::ids::{Lsn, NodeId};
 use pgaa_core::time::Wall;
@@ -54,9 +54,9 @@ impl Conflicts {
         let rows = self.pool.pooled(Purpose::Observe).rows(&sql, &[]).await?;
         let origin = |row: &Row| {
             Ok(OriginFacts {
-                number: u32::try_from(column::<i64>(sql.name, row, 0)?).unwrap_or_default(),
-                pglogical_node: column(sql.name, row, 1)?,
-                kept: column::<Option<Uuid>>(sql.name, row, 2)?.map(NodeId),
+                number: u32::try_from(column::<i64>(sql.name, row, "roident")?).unwrap_or_default(),
+                pglogical_node: column(sql.name, row, "node_name")?,
+                kept: column::<Option<Uuid>>(sql.name, row, "node")?.map(NodeId),
             })
         };
         rows.iter().map(origin).collect()
@@ -77,8 +77,8 @@ impl Conflicts {
         let sql = sql!("conflict_counts");
         let row = self.pool.pooled(Purpose::Observe).row(&sql, &[]).await?;
         Ok((
-            read_counts(sql.name, &row, [0, 1, 2, 6])?,
-            read_counts(sql.name, &row, [3, 4, 5, 7])?,
+            read_counts(sql.name, &row, "hour_")?,
+            read_counts(sql.name, &row, "day_")?,
         ))
     }
 
@@ -96,7 +96,7 @@ impl Conflicts {
         let values: Params<'_> = &[&one.0, &other.0, &from.0, &until];
         let row = session.row(&sql, values).await?;
         self.pool.give_back(session);
-        Ok(column::<i64>(sql.name, &row, 0)?.unsigned_abs())
+        Ok(scalar::<i64>(sql.name, &row)?.unsigned_abs())
     }
 
     /// Is there such a table here, or was there one that had conflicts?
@@ -107,7 +107,7 @@ impl Conflicts {
             .pooled(Purpose::Record)
             .row(&sql, &[&table])
             .await?;
-        column(sql.name, &row, 0)
+        scalar(sql.name, &row)
     }
 
     /// The comments that would end these conflicts.
@@ -123,9 +123,9 @@ impl Conflicts {
             .await?;
         let one = |row| {
             Ok(Suggestion {
-                table: column(sql.name, row, 0)?,
-                statement: column(sql.name, row, 1)?,
-                is_counter: column(sql.name, row, 2)?,
+                table: column(sql.name, row, "object")?,
+                statement: column(sql.name, row, "statement")?,
+                is_counter: column(sql.name, row, "is_counter")?,
             })
         };
         rows.iter().map(one).collect()
@@ -152,13 +152,13 @@ impl Conflicts {
         self.pool.give_back(session);
         let warm = |row: &Row| {
             let hot = HotSpot {
-                name: column(hot.name, row, 1)?,
-                conflicts: column::<i64>(hot.name, row, 2)?.unsigned_abs(),
+                name: column(hot.name, row, "object")?,
+                conflicts: column::<i64>(hot.name, row, "conflicts")?.unsigned_abs(),
             };
-            Ok((column(sql!("conflicts_hot").name, row, 0)?, hot))
+            Ok((column(sql!("conflicts_hot").name, row, "kind")?, hot))
         };
         Ok(ConflictSummary {
-            counts: read_counts(sum.name, &sums, [0, 1, 2, 3])?,
+            counts: read_counts(sum.name, &sums, "")?,
             hot: hots.iter().map(warm).collect::<Result<_, SqlError>>()?,
             single: singles
                 .iter()
@@ -168,49 +168,48 @@ impl Conflicts {
     }
 }
 
-fn read_counts(
-    what: &'static str,
-    row: &Row,
-    [lines, conflicts, unsure, untrusted]: [usize; 4],
-) -> Result<ConflictCounts, SqlError> {
-    let number = |index| Ok::<_, SqlError>(column::<i64>(what, row, index)?.unsigned_abs());
-    let (lines, conflicts, unsure) = (number(lines)?, number(conflicts)?, number(unsure)?);
+fn read_counts(what: &'static str, row: &Row, prefix: &str) -> Result<ConflictCounts, SqlError> {
+    let number =
+        |name| column(what, row, format!("{prefix}{name}").as_str()).map(i64::unsigned_abs);
+    let (lines, conflicts, unsure) = (number("lines")?, number("conflicts")?, number("unsure")?);
     Ok(ConflictCounts {
         lines,
         conflicts,
         ordinary: lines.saturating_sub(conflicts).saturating_sub(unsure),
         unsure,
-        untrusted_clock: number(untrusted)?,
+        untrusted_clock: number("untrusted")?,
     })
 }
 
 fn read_conflict(what: &'static str, row: &Row) -> Result<ShownConflict, SqlError> {
-    let tuple = |index| {
-        let text: Option<String> = column(what, row, index)?;
+    let tuple = |name| {
+        let text: Option<String> = column(what, row, name)?;
         Ok::<_, SqlError>(text.and_then(|text| serde_json::from_str(&text).ok()))
     };
-    let wall = |index| Ok::<_, SqlError>(column::<Option<i64>>(what, row, index)?.map(Wall));
+    let wall = |name| Ok::<_, SqlError>(column::<Option<i64>>(what, row, name)?.map(Wall));
     let text =
-        |index| Ok::<_, SqlError>(column::<Option<String>>(what, row, index)?.unwrap_or_default());
-    let lsn: Option<PgLsn> = column(what, row, 8)?;
+        |name| Ok::<_, SqlError>(column::<Option<String>>(what, row, name)?.unwrap_or_default());
+    let lsn: Option<PgLsn> = column(what, row, "remote_commit_lsn")?;
     Ok(ShownConflict {
-        conflict_id: column(what, row, 0)?,
-        local_conflict_time: wall(1)?.unwrap_or_default(),
-        object_schema: text(2)?,
-        object_name: text(3)?,
-        object_key: column(what, row, 4)?,
-        remote_node: text(5)?,
-        remote_txid: u32::try_from(column::<Option<i64>>(what, row, 6)?.unwrap_or_default())
-            .unwrap_or_default(),
-        remote_commit_time: wall(7)?.unwrap_or_default(),
+        conflict_id: column(what, row, "conflict_id")?,
+        local_conflict_time: wall("conflict_ms")?.unwrap_or_default(),
+        object_schema: text("object_schema")?,
+        object_name: text("object_name")?,
+        object_key: column(what, row, "object_key")?,
+        remote_node: text("remote_node")?,
+        remote_txid: u32::try_from(
+            column::<Option<i64>>(what, row, "remote_txid")?.unwrap_or_default(),
+        )
+        .unwrap_or_default(),
+        remote_commit_time: wall("remote_commit_ms")?.unwrap_or_default(),
         remote_commit_lsn: Lsn(lsn.map_or(0, Into::into)),
-        conflict_type: text(9)?,
-        conflict_resolution: text(10)?,
-        local_tuple_origin: column(what, row, 11)?,
-        local_commit_time: wall(12)?,
-        concurrent: column(what, row, 13)?,
-        clock_trusted: column(what, row, 14)?,
-        local_tuple: tuple(15)?,
-        remote_tuple: tuple(16)?,
+        conflict_type: text("conflict_type")?,
+        conflict_resolution: text("conflict_resolution")?,
+        local_tuple_origin: column(what, row, "local_tuple_origin_name")?,
+        local_commit_time: wall("local_commit_ms")?,
+        concurrent: column(what, row, "concurrent")?,
+        clock_trusted: column(what, row, "clock_trusted")?,
+        local_tuple: tuple("local_tuple")?,
+        remote_tuple: tuple("remote_tuple")?,
     })
 }

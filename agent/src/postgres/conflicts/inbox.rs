@@ -74,9 +74,10 @@ impl Conflicts {
     pub async fn module_news(&self) -> Result<ModuleNews, SqlError> {
         let sql = sql!("conflict_news");
         let row = self.pool.pooled(Purpose::Observe).row(&sql, &[]).await?;
-        let failures = column::<Option<&str>>(sql.name, &row, 1)?.map(serde_json::from_str);
+        let failures =
+            column::<Option<&str>>(sql.name, &row, "failures")?.map(serde_json::from_str);
         Ok(ModuleNews {
-            has_entries: column(sql.name, &row, 0)?,
+            has_entries: column(sql.name, &row, "has_entries")?,
             failures: failures.transpose().map_err(|error| SqlError::Unexpected {
                 what: sql.name,
                 found: error.to_string(),
@@ -111,14 +112,18 @@ impl Conflicts {
         session.begin().await?;
         let (sql, context) = (sql!("conflict_inbox_take"), queue::as_json(context)?);
         let row = session.row(&sql, &[&context, &BATCH]).await?;
-        let count = |index| column::<i64>(sql.name, &row, index);
-        let had_gap = column(sql.name, &row, 3)?;
-        let candidates: Option<&str> = column(sql.name, &row, 4)?;
+        let count = |name| column::<i64>(sql.name, &row, name);
+        let had_gap = column(sql.name, &row, "had_gap")?;
+        let candidates: Option<&str> = column(sql.name, &row, "queued_keys")?;
         if let Some(candidates) = candidates {
             queue::name_json(&session, candidates).await?;
         }
-        let skipped: Vec<&str> = column(sql.name, &row, 5)?;
-        for (rows, origin) in skipped.iter().zip(column::<Vec<i64>>(sql.name, &row, 6)?) {
+        let skipped: Vec<&str> = column(sql.name, &row, "skipped")?;
+        for (rows, origin) in
+            skipped
+                .iter()
+                .zip(column::<Vec<i64>>(sql.name, &row, "skipped_origins")?)
+        {
             session
                 .rows(&sql!("conflict_skipped"), &[rows, &origin])
                 .await?;
@@ -129,13 +134,13 @@ impl Conflicts {
         session.commit().await?;
         self.pool.give_back(session);
         Ok(InboxBatch {
-            is_full: count(0)? == BATCH,
-            conflicts: count(1)?.unsigned_abs(),
+            is_full: count("entries")? == BATCH,
+            conflicts: count("conflicts")?.unsigned_abs(),
             has_queued: had_gap || candidates.is_some(),
-            has_undecided: count(2)? > 0,
+            has_undecided: count("undecided")? > 0,
             had_gap,
-            refused: column(sql.name, &row, 7)?,
-            emptied: column(sql.name, &row, 8)?,
+            refused: column(sql.name, &row, "refused")?,
+            emptied: column(sql.name, &row, "emptied")?,
         })
     }
 }

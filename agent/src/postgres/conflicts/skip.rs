@@ -4,7 +4,7 @@
 
 use super::Conflicts;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{SqlError, column, sql};
+use crate::postgres::client::session::{SqlError, scalar, sql};
 use pgaa_core::conflicts::Commit;
 use pgaa_core::ids::Lsn;
 use std::time::Duration;
@@ -37,6 +37,6 @@ impl Conflicts {
             .pooled(Purpose::Observe)
             .row(&sql, &[&i64::from(commit.origin), &end])
             .await?;
-        column(sql.name, &row, 0)
+        scalar(sql.name, &row)
     }
 }

@@ -4,7 +4,7 @@
 
 use super::Conflicts;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{SqlError, column, sql};
+use crate::postgres::client::session::{SqlError, scalar, sql};
 use pgaa_core::conflicts::undecided::UndecidedConflict;
 use pgaa_core::rows::RowValues;
 use pgaa_core::verify::Key;
@@ -31,7 +31,7 @@ impl Conflicts {
         let sql = sql!("undecided");
         let rows = self.pool.pooled(Purpose::Record).rows(&sql, &[]).await?;
         let one = |row| {
-            let text: String = column(sql.name, row, 0)?;
+            let text: String = scalar(sql.name, row)?;
             serde_json::from_str(&text).map_err(|error| SqlError::Unexpected {
                 what: sql.name,
                 found: format!("{error} in {text}"),
@@ -64,7 +64,7 @@ impl Conflicts {
             .pooled(Purpose::Observe)
             .row(&sql, &[&one.quoted])
             .await?;
-        let columns: Vec<String> = column(sql.name, &row, 0)?;
+        let columns: Vec<String> = scalar(sql.name, &row)?;
         let found = self
             .rows
             .whole_rows(&one.quoted, std::slice::from_ref(key))

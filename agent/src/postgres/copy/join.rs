@@ -4,7 +4,7 @@
 
 use super::Copier;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{SqlError, column, error_chain, sql};
+use crate::postgres::client::session::{SqlError, column, error_chain, scalar, sql};
 use crate::postgres::rows::deletes::DELETES_SLOT;
 use pgaa_core::ids::{DataEpoch, Lsn, NodeId};
 use pgaa_core::join::ServerFacts;
@@ -35,26 +35,26 @@ impl Copier {
         let session = self.pool.take(Purpose::Long).await?;
         let sql = sql!("join_facts");
         let row = session.row(&sql, &[&joins, &BLOCKER_AGE_S]).await?;
-        let free = |index| {
-            let count: i32 = column(sql.name, &row, index)?;
+        let free = |name| {
+            let count: i32 = column(sql.name, &row, name)?;
             Ok::<u32, SqlError>(u32::try_from(count).unwrap_or(0))
         };
-        let list = |index| column::<Vec<String>>(sql.name, &row, index);
+        let list = |name| column::<Vec<String>>(sql.name, &row, name);
         let facts = ServerFacts {
-            version_num: column::<i32>(sql.name, &row, 0)?.unsigned_abs(),
-            locale: column(sql.name, &row, 1)?,
-            collation_version: column(sql.name, &row, 2)?,
-            database_bytes: column::<i64>(sql.name, &row, 3)?.unsigned_abs(),
+            version_num: column::<i32>(sql.name, &row, "version_num")?.unsigned_abs(),
+            locale: column(sql.name, &row, "locale")?,
+            collation_version: column(sql.name, &row, "collation_version")?,
+            database_bytes: column::<i64>(sql.name, &row, "database_bytes")?.unsigned_abs(),
             free_bytes: None,
-            slots_free: free(4)?,
-            senders_free: free(5)?,
-            workers_free: free(6)?,
-            wal_can_be_read: column(sql.name, &row, 7)?,
-            replicated: list(8)?.into_iter().collect(),
-            blockers: list(9)?,
-            prepared: list(10)?,
-            extensions: list(11)?.into_iter().collect(),
-            collation_recorded: column(sql.name, &row, 12)?,
+            slots_free: free("slots_free")?,
+            senders_free: free("senders_free")?,
+            workers_free: free("workers_free")?,
+            wal_can_be_read: column(sql.name, &row, "wal_can_be_read")?,
+            replicated: list("replicated")?.into_iter().collect(),
+            blockers: list("blockers")?,
+            prepared: list("prepared")?,
+            extensions: list("extensions")?.into_iter().collect(),
+            collation_recorded: column(sql.name, &row, "collation_recorded")?,
             untrusted_code: self.ddl.untrusted_code(&session).await?,
         };
         self.pool.give_back(session);
@@ -88,8 +88,8 @@ impl Copier {
         let session = self.pool.take(Purpose::Change).await?;
         let find = sql!(shared "slot_find");
         let position = match session.optional_row(&find, &[&name]).await? {
-            Some(row) if column::<String>(find.name, &row, 4)? != "lost" => {
-                Some(to_lsn(column(find.name, &row, 2)?))
+            Some(row) if column::<String>(find.name, &row, "status")? != "lost" => {
+                Some(to_lsn(column(find.name, &row, "position")?))
             }
             Some(_) | None => None,
         };
@@ -100,10 +100,9 @@ impl Copier {
     /// Where the next WAL record of this server will begin.
     pub async fn insert_position(&self) -> Result<Lsn, SqlError> {
         let sql = sql!("insert_position");
-        let position = column::<PgLsn>(
+        let position = scalar::<PgLsn>(
             sql.name,
             &self.pool.pooled(Purpose::Observe).row(&sql, &[]).await?,
-            0,
         )?;
         Ok(to_lsn(position))
     }
@@ -129,8 +128,8 @@ impl Copier {
             .await?;
         let mut positions = BTreeMap::new();
         for row in &rows {
-            let position: PgLsn = column(sql.name, row, 1)?;
-            positions.insert(column(sql.name, row, 0)?, to_lsn(position));
+            let position: PgLsn = column(sql.name, row, "position")?;
+            positions.insert(column(sql.name, row, "roname")?, to_lsn(position));
         }
         Ok(positions)
     }
@@ -139,7 +138,12 @@ impl Copier {
     pub async fn applied_origins(&self) -> Result<BTreeMap<String, Lsn>, SqlError> {
         let sql = sql!("applied_origins");
         let rows = self.pool.pooled(Purpose::Change).rows(&sql, &[]).await?;
-        let pair = |row| Ok((column(sql.name, row, 0)?, to_lsn(column(sql.name, row, 1)?)));
+        let pair = |row| {
+            Ok((
+                column(sql.name, row, "sub_slot_name")?,
+                to_lsn(column(sql.name, row, "applied")?),
+            ))
+        };
         rows.iter().map(pair).collect()
     }
 
@@ -159,11 +163,11 @@ impl Copier {
             // The session is not used again: it has loaded the extension's library.
             let session = self.pool.open(Purpose::Trial).await?;
             match session
-                .script("creating it", &column::<String>(sql.name, &row, 1)?)
+                .script("creating it", &column::<String>(sql.name, &row, "script")?)
                 .await
             {
                 Err(error) if !error.is_transient() => {
-                    drop(failed.insert(column(sql.name, &row, 0)?, error_chain(&error)))
+                    drop(failed.insert(column(sql.name, &row, "name")?, error_chain(&error)))
                 }
                 outcome => outcome?,
             }
@@ -200,14 +204,13 @@ impl Copier {
     /// How far a subscription of this node has been applied, in its provider's WAL.
     pub async fn origin_progress(&self, subscription: &str) -> Result<Lsn, SqlError> {
         let sql = sql!("origin_progress");
-        let progress: Option<PgLsn> = column(
+        let progress: Option<PgLsn> = scalar(
             sql.name,
             &self
                 .pool
                 .pooled(Purpose::Change)
                 .row(&sql, &[&subscription])
                 .await?,
-            0,
         )?;
         progress.map(to_lsn).ok_or_else(|| SqlError::Unexpected {
             what: sql.name,
@@ -276,9 +279,9 @@ impl Copier {
         let rows = self.pool.pooled(Purpose::Observe).rows(&sql, &[]).await?;
         let mut heartbeats = BTreeMap::new();
         for row in &rows {
-            let node: Uuid = column(sql.name, row, 0)?;
-            let epoch: Uuid = column(sql.name, row, 1)?;
-            let number: i64 = column(sql.name, row, 2)?;
+            let node: Uuid = column(sql.name, row, "node")?;
+            let epoch: Uuid = column(sql.name, row, "epoch")?;
+            let number: i64 = column(sql.name, row, "number")?;
             heartbeats.insert(NodeId(node), (DataEpoch(epoch), number.unsigned_abs()));
         }
         Ok(heartbeats)
@@ -289,8 +292,8 @@ impl Copier {
     pub async fn drop_all_edges(&self) -> Result<(), SqlError> {
         let sql = sql!("own_edges");
         let row = self.pool.pooled(Purpose::Change).row(&sql, &[]).await?;
-        let subscriptions: Vec<String> = column(sql.name, &row, 0)?;
-        let slots: Vec<String> = column(sql.name, &row, 1)?;
+        let subscriptions: Vec<String> = column(sql.name, &row, "subscriptions")?;
+        let slots: Vec<String> = column(sql.name, &row, "slots")?;
         for subscription in &subscriptions {
             self.replication.drop_subscription(subscription).await?;
         }
@@ -330,7 +333,7 @@ impl Copier {
             .await?;
         self.pool.give_back(session);
         self.pool.note_change();
-        column(sql.name, &renewed, 0).map(DataEpoch)
+        scalar(sql.name, &renewed).map(DataEpoch)
     }
 
     /// Gathers the planner's statistics of the user's tables.
@@ -353,10 +356,9 @@ impl Copier {
     /// Does this database hold rows or large objects, although no copy has begun in it?
     pub async fn holds_foreign_data(&self) -> Result<bool, SqlError> {
         let sql = sql!("foreign_data");
-        column(
+        scalar(
             sql.name,
             &self.pool.pooled(Purpose::Long).row(&sql, &[]).await?,
-            0,
         )
     }
 

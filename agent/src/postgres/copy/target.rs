@@ -2,7 +2,7 @@
 
 use super::Copier;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{Session, SqlError, column, sql};
+use crate::postgres::client::session::{Session, SqlError, column, scalar, sql};
 use crate::postgres::replication::edges::hold_number;
 use crate::postgres::source::LOADER;
 use crate::postgres::source::SourceTable;
@@ -128,7 +128,7 @@ impl Copier {
         let (session, free) = (self.pool.take(Purpose::Long).await?, sql!("origin_free"));
         session.begin().await?;
         if let Some(row) = session.optional_row(&free, &[&origin]).await? {
-            hold_number(&session, column(free.name, &row, 0)?).await?;
+            hold_number(&session, column(free.name, &row, "roident")?).await?;
         }
         session.commit().await?;
         self.pool.give_back(session);
@@ -143,7 +143,7 @@ impl Copier {
             .pooled(Purpose::Change)
             .rows(&sql, &[&snapshot])
             .await?;
-        rows.iter().map(|row| column(sql.name, row, 0)).collect()
+        rows.iter().map(|row| scalar(sql.name, row)).collect()
     }
 
     /// Runs statements that the source has written, and notes the step in their transaction.

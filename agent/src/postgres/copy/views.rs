@@ -50,9 +50,12 @@ impl Copier {
             .pooled(Purpose::Observe)
             .rows(&sql, &[&views])
             .await?;
-        let rows = rows
-            .iter()
-            .map(|row| Ok((column(sql.name, row, 0)?, column(sql.name, row, 1)?)));
+        let rows = rows.iter().map(|row| {
+            Ok((
+                column(sql.name, row, "name")?,
+                column(sql.name, row, "script")?,
+            ))
+        });
         let found = rows.collect::<Result<_, SqlError>>()?;
         Ok(found)
     }

@@ -18,7 +18,7 @@ impl Ddl {
         let session = self.pool.open(Purpose::Copy).await?;
         session.rows(&sql!("analyze_throttle"), &[]).await?;
         for row in &due {
-            if let Some(statement) = column::<Option<&str>>(sql.name, row, 1)? {
+            if let Some(statement) = column::<Option<&str>>(sql.name, row, "statement")? {
                 match self
                     .run_yielding(
                         &session,
@@ -35,7 +35,7 @@ impl Ddl {
                     Err(error) => return Err(error),
                 }
             }
-            let requests: Vec<Uuid> = column(sql.name, row, 0)?;
+            let requests: Vec<Uuid> = column(sql.name, row, "requests")?;
             self.pool
                 .pooled(Purpose::Record)
                 .rows(&sql!("analyze_done"), &[&requests])

@@ -4,7 +4,7 @@
 
 use super::Ddl;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{SqlError, column, sql};
+use crate::postgres::client::session::{SqlError, column, scalar, sql};
 use crate::postgres::rows::queue;
 use pgaa_core::ids::NodeId;
 use pgaa_core::rows::{QueueReason, QueuedKey};
@@ -36,11 +36,11 @@ impl Ddl {
             .await?;
         let one = |row| {
             Ok(PastChange {
-                at: column(sql.name, row, 0)?,
-                node: NodeId(column(sql.name, row, 1)?),
-                author: column(sql.name, row, 2)?,
-                statement: column(sql.name, row, 3)?,
-                number: column(sql.name, row, 4)?,
+                at: column(sql.name, row, "at")?,
+                node: NodeId(column(sql.name, row, "node")?),
+                author: column(sql.name, row, "author")?,
+                statement: column(sql.name, row, "statement")?,
+                number: column(sql.name, row, "number")?,
             })
         };
         rows.iter().map(one).collect()
@@ -51,7 +51,12 @@ impl Ddl {
         let session = self.pool.take(Purpose::Long).await?;
         let sql = sql!("schema_check");
         let rows = session.rows(&sql, &[&self.pool.excluded_schemas]).await?;
-        let one = |row| Ok((column(sql.name, row, 0)?, column(sql.name, row, 1)?));
+        let one = |row| {
+            Ok((
+                column(sql.name, row, "problem")?,
+                column(sql.name, row, "remedy")?,
+            ))
+        };
         let mut found: Vec<_> = rows.iter().map(one).collect::<Result<_, SqlError>>()?;
         for code in self.untrusted_code(&session).await? {
             let help =
@@ -88,7 +93,7 @@ impl Ddl {
             .pooled(Purpose::Observe)
             .row(&sql, &[&reported])
             .await?;
-        column(sql.name, &row, 0)
+        scalar(sql.name, &row)
     }
 
     /// Repeats late changes of replaced tables, and queues the tables that schema changes have left to the row check.
@@ -112,8 +117,11 @@ impl Ddl {
         let sql = sql!("rows_taken_away");
         let (mut tables, mut newest) = (Vec::new(), after);
         for row in &session.rows(&sql, &[&after]).await? {
-            tables.push((column(sql.name, row, 0)?, column(sql.name, row, 1)?));
-            newest = newest.max(column(sql.name, row, 2)?);
+            tables.push((
+                column(sql.name, row, "relation")?,
+                column(sql.name, row, "row_count")?,
+            ));
+            newest = newest.max(column(sql.name, row, "newest")?);
         }
         self.pool.give_back(session);
         Ok((tables, newest))
@@ -123,7 +131,12 @@ impl Ddl {
     pub async fn rows_kept_aside(&self) -> Result<Vec<(String, i64)>, SqlError> {
         let sql = sql!("rows_kept_aside");
         let rows = self.pool.pooled(Purpose::Observe).rows(&sql, &[]).await?;
-        let one = |row| Ok((column(sql.name, row, 0)?, column(sql.name, row, 1)?));
+        let one = |row| {
+            Ok((
+                column(sql.name, row, "relation")?,
+                column(sql.name, row, "row_count")?,
+            ))
+        };
         rows.iter().map(one).collect()
     }
 }

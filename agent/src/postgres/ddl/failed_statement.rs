@@ -2,7 +2,7 @@
 
 use super::Ddl;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{SqlError, column, sql};
+use crate::postgres::client::session::{SqlError, scalar, sql};
 use crate::postgres::source::Source;
 use pgaa_core::ids::NodeId;
 
@@ -15,7 +15,7 @@ impl Ddl {
             .pooled(Purpose::Observe)
             .optional_row(&sql, &[])
             .await?;
-        row.map(|row| column(sql.name, &row, 0).map(NodeId))
+        row.map(|row| scalar(sql.name, &row).map(NodeId))
             .transpose()
     }
 
@@ -28,7 +28,7 @@ impl Ddl {
             .pooled(Purpose::Change)
             .row(&sql, &[&needed])
             .await?;
-        Ok(column(sql.name, &row, 0)?)
+        Ok(scalar(sql.name, &row)?)
     }
 
     /// Forgets the statements that wait beside the streams.

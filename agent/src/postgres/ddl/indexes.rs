@@ -2,7 +2,9 @@
 
 use super::Ddl;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{Params, Session, Sql, SqlError, column, error_chain, sql};
+use crate::postgres::client::session::{
+    Params, Session, Sql, SqlError, column, error_chain, scalar, sql,
+};
 use std::sync::atomic::Ordering;
 use tokio_postgres::error::SqlState;
 use uuid::Uuid;
@@ -26,11 +28,11 @@ impl Ddl {
         let rows = session.rows(&sql, &[&again]).await?;
         let one = |row| {
             Ok(AwaitedIndex {
-                node: column(sql.name, row, 0)?,
-                number: column(sql.name, row, 1)?,
-                author: column(sql.name, row, 2)?,
-                settings: column(sql.name, row, 3)?,
-                statement: column(sql.name, row, 4)?,
+                node: column(sql.name, row, "node")?,
+                number: column(sql.name, row, "number")?,
+                author: column(sql.name, row, "author")?,
+                settings: column(sql.name, row, "settings")?,
+                statement: column(sql.name, row, "statement")?,
             })
         };
         let awaited: Vec<AwaitedIndex> = rows.iter().map(one).collect::<Result<_, SqlError>>()?;
@@ -52,9 +54,7 @@ impl Ddl {
         let problems = sql!("index_problems");
         let rows = session.rows(&problems, &[]).await?;
         self.pool.give_back(session);
-        rows.iter()
-            .map(|row| column(problems.name, row, 0))
-            .collect()
+        rows.iter().map(|row| scalar(problems.name, row)).collect()
     }
 
     /// Drops what failed attempts at unique indexes have left, of the agent and of users. Returns the statements.
@@ -74,14 +74,14 @@ impl Ddl {
             return Ok(0);
         }
         let sql = sql!("index_count");
-        column(sql.name, &session.row(&sql, &[]).await?, 0).map(i32::unsigned_abs)
+        scalar(sql.name, &session.row(&sql, &[]).await?).map(i32::unsigned_abs)
     }
 
     /// How far the one is that is being created.
     pub async fn index_progress(&self) -> Result<Vec<String>, SqlError> {
         let sql = sql!("index_progress");
         let rows = self.pool.pooled(Purpose::Observe).rows(&sql, &[]).await?;
-        rows.iter().map(|row| column(sql.name, row, 0)).collect()
+        rows.iter().map(|row| scalar(sql.name, row)).collect()
     }
 
     /// The session is not used again: it is somebody else's. PostgreSQL runs code that an index needs as the
@@ -119,8 +119,8 @@ async fn drop_invalid(
 ) -> Result<Vec<Option<String>>, SqlError> {
     let (sql, mut statements) = (sql!("index_drop"), Vec::new());
     for row in session.rows(candidates, values).await? {
-        let index: u32 = column(candidates.name, &row, 0)?;
-        statements.push(column(sql.name, &session.row(&sql, &[&index]).await?, 0)?);
+        let index: u32 = scalar(candidates.name, &row)?;
+        statements.push(scalar(sql.name, &session.row(&sql, &[&index]).await?)?);
     }
     Ok(statements)
 }

@@ -61,15 +61,15 @@ impl Ddl {
         let sql = sql!("schema_lease_look");
         let holders: Vec<i32> = holders.iter().map(|ordinal| i32::from(ordinal.0)).collect();
         let row = session.row(&sql, &[&holders]).await?;
-        let marks: Vec<i64> = column(sql.name, &row, 3)?;
+        let marks: Vec<i64> = column(sql.name, &row, "marks")?;
         let marks = marks.into_iter().map(term_from_sql);
         let observation = LeaseObservation {
-            waiting: column(sql.name, &row, 0)?,
-            used: column(sql.name, &row, 1)?,
-            uses: column(sql.name, &row, 2)?,
+            waiting: column(sql.name, &row, "waiting")?,
+            used: column(sql.name, &row, "used")?,
+            uses: column(sql.name, &row, "uses")?,
             marks: marks.map(|mark| (mark.holder(), mark)).collect(),
-            last: term_from_sql(column(sql.name, &row, 4)?),
-            open_us: column(sql.name, &row, 5)?,
+            last: term_from_sql(column(sql.name, &row, "last_value")?),
+            open_us: column(sql.name, &row, "open_us")?,
         };
         self.pool.give_back(session);
         Ok(observation)

@@ -41,12 +41,12 @@ impl Ddl {
         let rows = self.pool.pooled(Purpose::Observe).rows(&sql, &[]).await?;
         let one = |row| {
             Ok(LockHolder {
-                subscription: column(sql.name, row, 0)?,
-                pid: column(sql.name, row, 1)?,
-                role: column(sql.name, row, 2)?,
-                state: column(sql.name, row, 3)?,
-                query: column(sql.name, row, 4)?,
-                can_end: column(sql.name, row, 5)?,
+                subscription: column(sql.name, row, "subscription")?,
+                pid: column(sql.name, row, "pid")?,
+                role: column(sql.name, row, "role")?,
+                state: column(sql.name, row, "state")?,
+                query: column(sql.name, row, "query")?,
+                can_end: column(sql.name, row, "can_end")?,
             })
         };
         rows.iter().map(one).collect()

@@ -4,7 +4,7 @@
 
 use super::Ddl;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{SqlError, column, sql};
+use crate::postgres::client::session::{SqlError, column, scalar, sql};
 use crate::postgres::source::Source;
 use anyhow::bail;
 use pgaa_core::ids::{Lsn, NodeId};
@@ -32,7 +32,7 @@ impl Ddl {
     pub async fn schema_progress(&self) -> anyhow::Result<SchemaProgress> {
         let sql = sql!("schema_progress");
         let row = self.pool.pooled(Purpose::Observe).row(&sql, &[]).await?;
-        parse_progress(&column::<String>(sql.name, &row, 0)?)
+        parse_progress(&scalar::<String>(sql.name, &row)?)
     }
 
     /// How the schema changes of another node's transaction relate to those that were run here.
@@ -44,7 +44,7 @@ impl Ddl {
             let row = session
                 .row(&sql, &[&serde_json::to_string(change)?])
                 .await?;
-            let order = match column::<String>(sql.name, &row, 0)?.as_str() {
+            let order = match scalar::<String>(sql.name, &row)?.as_str() {
                 "repeated" => ChangeOrder::Repeated,
                 "next" => ChangeOrder::Next,
                 "late" => ChangeOrder::Late,
@@ -67,8 +67,8 @@ impl Ddl {
             .await?;
         row.map(|row| {
             Ok((
-                NodeId(column(sql.name, &row, 0)?),
-                column(sql.name, &row, 1)?,
+                NodeId(column(sql.name, &row, "node")?),
+                column(sql.name, &row, "total")?,
             ))
         })
         .transpose()
@@ -87,10 +87,9 @@ impl Ddl {
     /// creates indexes of other nodes.
     pub async fn has_columns_like(&self, other: &Source) -> anyhow::Result<Option<bool>> {
         let sql = sql!("column_order");
-        let here: String = column(
+        let here: String = scalar(
             sql.name,
             &self.pool.pooled(Purpose::Long).row(&sql, &[]).await?,
-            0,
         )?;
         let there = other.query_text(sql.text).await?;
         Ok((!here.is_empty() && !there.is_empty()).then(|| here == there))

@@ -24,9 +24,9 @@ impl Ddl {
         let sql = sql!("roles");
         let row = session.row(&sql, &[]).await?;
         Ok(RoleFacts {
-            travel: column(sql.name, &row, 0)?,
-            changed: column(sql.name, &row, 1)?,
-            problems: column(sql.name, &row, 2)?,
+            travel: column(sql.name, &row, "travel")?,
+            changed: column(sql.name, &row, "changed")?,
+            problems: column(sql.name, &row, "problems")?,
         })
     }
 
@@ -63,7 +63,12 @@ impl Ddl {
     pub async fn owners_left_behind(&self) -> Result<Vec<(String, NodeId)>, SqlError> {
         let sql = sql!("owners_left_behind");
         let rows = self.pool.pooled(Purpose::Observe).rows(&sql, &[]).await?;
-        let one = |row| Ok((column(sql.name, row, 0)?, NodeId(column(sql.name, row, 1)?)));
+        let one = |row| {
+            Ok((
+                column(sql.name, row, "name")?,
+                NodeId(column(sql.name, row, "node")?),
+            ))
+        };
         rows.iter().map(one).collect()
     }
 

@@ -4,7 +4,7 @@
 
 use super::Ddl;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{Session, SqlError, column, sql};
+use crate::postgres::client::session::{Session, SqlError, column, scalar, sql};
 use pgaa_core::observed::SequenceFacts;
 use std::collections::BTreeMap;
 
@@ -52,15 +52,15 @@ pub(in crate::postgres) async fn list_key_sequences(
     let mut found = Vec::with_capacity(rows.len());
     for row in &rows {
         found.push(KeySequence {
-            table_oid: column(sql.name, row, 0)?,
-            sequence_oid: column(sql.name, row, 1)?,
-            table: column(sql.name, row, 2)?,
-            sequence: column(sql.name, row, 3)?,
-            column: column(sql.name, row, 4)?,
-            ranged: column(sql.name, row, 5)?,
-            first: column(sql.name, row, 6)?,
-            last: column(sql.name, row, 7)?,
-            narrow: column(sql.name, row, 8)?,
+            table_oid: column(sql.name, row, "oid")?,
+            sequence_oid: column(sql.name, row, "seqrelid")?,
+            table: column(sql.name, row, "table_name")?,
+            sequence: column(sql.name, row, "sequence_name")?,
+            column: column(sql.name, row, "attname")?,
+            ranged: column(sql.name, row, "ranged")?,
+            first: column(sql.name, row, "seqmin")?,
+            last: column(sql.name, row, "seqmax")?,
+            narrow: column(sql.name, row, "narrow")?,
             given: 0,
         });
     }
@@ -80,8 +80,11 @@ async fn mark_stepped(session: &Session, found: &mut [KeySequence]) -> Result<()
     let sql = sql!("sequences_stepped");
     let mut stepped: BTreeMap<u32, (i64, Option<i64>)> = BTreeMap::new();
     for row in &session.rows(&sql, &[]).await? {
-        let step = (column(sql.name, row, 1)?, column(sql.name, row, 2)?);
-        stepped.insert(column(sql.name, row, 0)?, step);
+        let step = (
+            column(sql.name, row, "step")?,
+            column(sql.name, row, "remainder")?,
+        );
+        stepped.insert(column(sql.name, row, "sequence")?, step);
     }
     for feeding in found {
         if let Some((step, own)) = stepped.get(&feeding.sequence_oid) {
@@ -143,9 +146,9 @@ impl Ddl {
             .row(&sql, &[&last.senders])
             .await?;
         Ok(SequenceCheck {
-            senders: column(sql.name, &row, 0)?,
-            ending: column(sql.name, &row, 1)?,
-            overlapping: column(sql.name, &row, 2)?,
+            senders: column(sql.name, &row, "senders")?,
+            ending: column(sql.name, &row, "ending")?,
+            overlapping: column(sql.name, &row, "overlapping")?,
         })
     }
 
@@ -157,7 +160,7 @@ impl Ddl {
             .pooled(Purpose::Change)
             .rows(&sql, &[&dry_run])
             .await?;
-        rows.iter().map(|row| column(sql.name, row, 0)).collect()
+        rows.iter().map(|row| scalar(sql.name, row)).collect()
     }
 
     /// Gives each node a range of the values of every sequence that feeds a key, on all nodes. This node
@@ -208,7 +211,7 @@ impl Ddl {
         session.commit().await?;
         self.pool.give_back(session);
         self.pool.note_change();
-        column(sql.name, &row, 0)
+        scalar(sql.name, &row)
     }
 
     /// Gives this node ranges of its own: it was copied from another one, with the ranges of that.
@@ -219,7 +222,7 @@ impl Ddl {
             self.pool.pooled(Purpose::Long),
             sql!("sequence_own_positions"),
         );
-        let sequences: Vec<u32> = column(sql.name, &session.row(&sql, &[]).await?, 0)?;
+        let sequences: Vec<u32> = scalar(sql.name, &session.row(&sql, &[]).await?)?;
         for batch in sequences.chunks(BATCH) {
             let session = self.pool.pooled(Purpose::Long);
             session

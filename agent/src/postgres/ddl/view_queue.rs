@@ -3,7 +3,7 @@
 use super::Ddl;
 use super::yielding::YieldTo;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{Params, SqlError, column, error_chain, sql};
+use crate::postgres::client::session::{Params, SqlError, column, error_chain, scalar, sql};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use uuid::Uuid;
@@ -21,7 +21,7 @@ impl Ddl {
         let rows = self.pool.pooled(Purpose::Change).rows(&sql, &[]).await?;
         let due = |row| {
             Ok(DueRefresh {
-                requests: column(sql.name, row, 0)?,
+                requests: scalar(sql.name, row)?,
             })
         };
         rows.iter().map(due).collect()
@@ -62,7 +62,12 @@ impl Ddl {
     pub async fn refresh_problems(&self) -> Result<BTreeMap<String, String>, SqlError> {
         let sql = sql!("view_problems");
         let rows = self.pool.pooled(Purpose::Observe).rows(&sql, &[]).await?;
-        let problem = |row| Ok((column(sql.name, row, 0)?, column(sql.name, row, 1)?));
+        let problem = |row| {
+            Ok((
+                column(sql.name, row, "relation")?,
+                column(sql.name, row, "problem")?,
+            ))
+        };
         rows.iter().map(problem).collect()
     }
 }

@@ -2,7 +2,7 @@
 
 use super::Ddl;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{Params, Session, SqlError, column, sql};
+use crate::postgres::client::session::{Params, Session, SqlError, scalar, sql};
 use std::pin::pin;
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ impl Ddl {
         work: impl Future<Output = Result<T, SqlError>>,
     ) -> Result<T, SqlError> {
         let (own, cancel) = (sql!("session_process"), sql!("session_yield"));
-        let process: i32 = column(own.name, &session.row(&own, &[]).await?, 0)?;
+        let process: i32 = scalar(own.name, &session.row(&own, &[]).await?)?;
         let values: Params<'_> = &[&process, &(to == YieldTo::AllSessions)];
         let mut work = pin!(work);
         loop {

@@ -1,7 +1,7 @@
 //! The lease of the home and the sequences that follow it, on the local server and on the home's.
 
 use super::client::purpose::Purpose;
-use super::client::session::{APPLICATION_NAME, SqlError, column, sql};
+use super::client::session::{APPLICATION_NAME, SqlError, column, scalar, sql};
 use super::client::wire::Wire;
 use super::source::{Source, SourceError};
 use crate::postgres::client::pool::Pool;
@@ -48,7 +48,7 @@ impl Home {
             Err(_) => return Some(ConnectionRefusal::Silent),
         };
         let row = session.row(&sql!("admission"), &[]).await.ok()?;
-        match (row.try_get(0).ok()?, row.try_get(1).ok()?) {
+        match (row.try_get("is_closed").ok()?, row.try_get("is_full").ok()?) {
             (true, _) => Some(ConnectionRefusal::Closed),
             (false, is_full) => bool::then_some(is_full, ConnectionRefusal::Full),
         }
@@ -57,14 +57,13 @@ impl Home {
     /// Has the server loaded the module and the settings with which it refuses writes, of all roles or of some?
     pub async fn enforces_home(&self, for_all_roles: bool) -> Result<bool, SqlError> {
         let sql = sql!("enforced");
-        column(
+        scalar(
             sql.name,
             &self
                 .pool
                 .pooled(Purpose::Lease)
                 .row(&sql, &[&for_all_roles])
                 .await?,
-            0,
         )
     }
 
@@ -96,7 +95,7 @@ impl Home {
                 ],
             )
             .await?;
-        column(sql.name, &row, 0)
+        scalar(sql.name, &row)
     }
 
     /// The server's lease, after it has entered a phase of a term for a time, if `step` names these.
@@ -113,7 +112,7 @@ impl Home {
             .pooled(Purpose::Lease)
             .row(&sql, &[&term, &number, &length])
             .await?;
-        match column::<Option<Vec<i64>>>(sql.name, &row, 0)?.as_deref() {
+        match scalar::<Option<Vec<i64>>>(sql.name, &row)?.as_deref() {
             Some(&[term, number, majority]) => Ok(ServerLease {
                 term: term.cast_unsigned(),
                 phase: phase_from_sql(number),
@@ -132,8 +131,8 @@ impl Home {
         let sql = sql!("positions");
         let rows = self.pool.pooled(Purpose::Lease).rows(&sql, &[]).await?;
         let entries = rows.iter().map(|row| {
-            let position: PgLsn = column(sql.name, row, 1)?;
-            Ok((column(sql.name, row, 0)?, Lsn(position.into())))
+            let position: PgLsn = column(sql.name, row, "remote_lsn")?;
+            Ok((column(sql.name, row, "node_name")?, Lsn(position.into())))
         });
         entries.collect()
     }
@@ -141,10 +140,9 @@ impl Home {
     /// The last values of the sequences, for [`Postgres::follow_sequences`] on another node.
     pub async fn sequence_values(&self) -> Result<String, SqlError> {
         let sql = sql!("sequence_values");
-        column(
+        scalar(
             sql.name,
             &self.pool.pooled(Purpose::Lease).row(&sql, &[]).await?,
-            0,
         )
     }
 
@@ -174,7 +172,7 @@ impl Home {
             .pooled(Purpose::Lease)
             .row(&sql, &[&earlier, &APPLICATION_NAME])
             .await?;
-        column(sql.name, &row, 0)
+        scalar(sql.name, &row)
     }
 
     /// Ends the sessions with advisory locks or `LISTEN`, of these roles or of all.

@@ -6,7 +6,7 @@ use crate::config::Parameters;
 use crate::postgres::client::pinned;
 use crate::postgres::client::pool::Pool;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{self, Session, SqlError, column, sql};
+use crate::postgres::client::session::{self, Session, SqlError, column, scalar, sql};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -115,10 +115,9 @@ impl Instance {
     /// Reads the mesh's settings from a restored database.
     pub async fn stored_mesh_config(&self) -> Result<Option<String>, SqlError> {
         let sql = sql!("mesh_config");
-        column(
+        scalar(
             sql.name,
             &self.pool.pooled(Purpose::Observe).row(&sql, &[]).await?,
-            0,
         )
     }
 
@@ -142,7 +141,7 @@ impl Instance {
             .pooled(Purpose::Change)
             .row(&sql, &[role, &seconds])
             .await?;
-        let ended: i64 = session::column(sql.name, &row, 0)?;
+        let ended: i64 = session::scalar(sql.name, &row)?;
         Ok(ended.unsigned_abs())
     }
 
@@ -165,7 +164,7 @@ impl Instance {
             .pooled(Purpose::Observe)
             .row(&sql, &[&self.pool.mesh_role, &age_max.as_secs_f64()])
             .await?;
-        column(sql.name, &row, 0)
+        scalar(sql.name, &row)
     }
 
     async fn end_sessions(&self, only_idle: bool) -> Result<u64, SqlError> {
@@ -175,7 +174,7 @@ impl Instance {
             .pooled(Purpose::Change)
             .row(&sql, &[&self.pool.mesh_role, &only_idle])
             .await?;
-        let ended: i64 = session::column(sql.name, &row, 0)?;
+        let ended: i64 = session::column(sql.name, &row, "sessions")?;
         Ok(ended.unsigned_abs())
     }
 }
@@ -200,23 +199,23 @@ pub(in crate::postgres) async fn setting_rows(
 
 fn setting_row(what: &'static str, row: &Row) -> Result<SettingRow, SqlError> {
     Ok(SettingRow {
-        name: column(what, row, 0)?,
-        setting: column(what, row, 1)?,
-        unit: column(what, row, 2)?,
-        context: column(what, row, 3)?,
-        source: column(what, row, 4)?,
-        sourcefile: column(what, row, 5)?,
-        sourceline: column(what, row, 6)?,
-        pending_restart: column(what, row, 7)?,
+        name: column(what, row, "name")?,
+        setting: column(what, row, "setting")?,
+        unit: column(what, row, "unit")?,
+        context: column(what, row, "context")?,
+        source: column(what, row, "source")?,
+        sourcefile: column(what, row, "sourcefile")?,
+        sourceline: column(what, row, "sourceline")?,
+        pending_restart: column(what, row, "pending_restart")?,
     })
 }
 
 fn file_line(what: &'static str, row: &Row) -> Result<FileRow, SqlError> {
     Ok(FileRow {
-        sourcefile: column(what, row, 0)?,
-        sourceline: column(what, row, 1)?,
-        name: column(what, row, 2)?,
-        setting: column(what, row, 3)?,
-        error: column(what, row, 4)?,
+        sourcefile: column(what, row, "sourcefile")?,
+        sourceline: column(what, row, "sourceline")?,
+        name: column(what, row, "name")?,
+        setting: column(what, row, "setting")?,
+        error: column(what, row, "error")?,
     })
 }

@@ -4,7 +4,7 @@
 
 use super::Replication;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{Session, SqlError, column, sql};
+use crate::postgres::client::session::{Session, SqlError, column, scalar, sql};
 use pgaa_core::ids::Lsn;
 use std::collections::BTreeMap;
 use tokio_postgres::types::PgLsn;
@@ -33,10 +33,9 @@ impl Replication {
     /// When the oldest transaction began whose commit waits for other nodes, Unix microseconds.
     pub async fn oldest_commit_wait(&self) -> Result<Option<i64>, SqlError> {
         let sql = sql!("commit_oldest_wait");
-        let began_us = column(
+        let began_us = scalar(
             sql.name,
             &self.pool.pooled(Purpose::Observe).row(&sql, &[]).await?,
-            0,
         )?;
         Ok(began_us)
     }
@@ -47,8 +46,8 @@ impl Replication {
         let sql = sql!("durability");
         let row = session.row(&sql, &[]).await?;
         let waits = CommitWaits {
-            wal: Lsn(column::<PgLsn>(sql.name, &row, 0)?.into()),
-            standbys: column(sql.name, &row, 1)?,
+            wal: Lsn(column::<PgLsn>(sql.name, &row, "wal")?.into()),
+            standbys: column(sql.name, &row, "standbys")?,
             confirmed: confirmed_positions(&session).await?,
             resync_obstacle: resync_obstacle(&session, senders_only).await?,
         };
@@ -76,8 +75,11 @@ async fn confirmed_positions(session: &Session) -> Result<BTreeMap<String, Lsn>,
     let sql = sql!("subscribers_confirmed");
     let rows = session.rows(&sql, &[]).await?;
     let one = |row| {
-        let position: PgLsn = column(sql.name, row, 1)?;
-        Ok((column(sql.name, row, 0)?, Lsn(position.into())))
+        let position: PgLsn = column(sql.name, row, "write_lsn")?;
+        Ok((
+            column(sql.name, row, "application_name")?,
+            Lsn(position.into()),
+        ))
     };
     rows.iter().map(one).collect()
 }
@@ -90,8 +92,8 @@ async fn resync_obstacle(
     let rows = session.rows(&sql, &[&senders_only]).await?;
     let one = |row| {
         Ok(WaitingCommit {
-            pid: column(sql.name, row, 0)?,
-            began_us: column(sql.name, row, 1)?,
+            pid: column(sql.name, row, "pid")?,
+            began_us: column(sql.name, row, "began_us")?,
         })
     };
     rows.iter().map(one).collect()

@@ -10,7 +10,7 @@
 
 use super::Replication;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{Params, Session, SqlError, column, sql};
+use crate::postgres::client::session::{Params, Session, SqlError, column, scalar, sql};
 use crate::postgres::{OWN_SET, SUBSCRIBED_SETS};
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill};
@@ -73,14 +73,14 @@ impl Replication {
         let lock = sql!("epoch_lock");
         let name = pglogical_node_name(
             node,
-            DataEpoch(column(lock.name, &session.row(&lock, &[]).await?, 0)?),
+            DataEpoch(scalar(lock.name, &session.row(&lock, &[]).await?)?),
         );
         match session.optional_row(&find, &[]).await? {
             None => {
                 session.row(&sql!("node_create"), &[&name, &dsn]).await?;
             }
             Some(row) => {
-                let have: String = column(find.name, &row, 0)?;
+                let have: String = column(find.name, &row, "node_name")?;
                 if have != name {
                     return Err(SqlError::Unexpected {
                         what: "creating the pglogical node",
@@ -90,8 +90,8 @@ impl Replication {
                         ),
                     });
                 }
-                let interface: u32 = column(find.name, &row, 2)?;
-                if column::<String>(find.name, &row, 1)? != dsn {
+                let interface: u32 = column(find.name, &row, "if_id")?;
+                if column::<String>(find.name, &row, "if_dsn")? != dsn {
                     session
                         .rows(&sql!("node_redirect"), &[&interface, &dsn])
                         .await?;
@@ -116,7 +116,7 @@ impl Replication {
             .pooled(Purpose::Change)
             .row(&sql, &[&provider, &subscription])
             .await?;
-        let name = column(sql.name, &row, 0)?;
+        let name = scalar(sql.name, &row)?;
         Ok(name)
     }
 
@@ -126,9 +126,9 @@ impl Replication {
         let session = self.pool.take(Purpose::Long).await?;
         let find = sql!(shared "slot_find");
         let slot = if let Some(row) = session.optional_row(&find, &[&name]).await? {
-            let plugin: String = column(find.name, &row, 0)?;
-            let database: String = column(find.name, &row, 1)?;
-            let status: String = column(find.name, &row, 4)?;
+            let plugin: String = column(find.name, &row, "plugin")?;
+            let database: String = column(find.name, &row, "database")?;
+            let status: String = column(find.name, &row, "status")?;
             if plugin != "pglogical_output" || database != self.pool.database || status == "lost" {
                 return Err(SqlError::Unexpected {
                     what: "creating a slot",
@@ -139,14 +139,14 @@ impl Replication {
                 });
             }
             Slot {
-                position: to_lsn(column(find.name, &row, 2)?),
+                position: to_lsn(column(find.name, &row, "position")?),
                 existed: true,
             }
         } else {
             let create = sql!("slot_create");
             let row = session.row(&create, &[&name]).await?;
             Slot {
-                position: to_lsn(column(create.name, &row, 0)?),
+                position: to_lsn(scalar(create.name, &row)?),
                 existed: false,
             }
         };
@@ -316,7 +316,7 @@ impl Replication {
         session.begin().await?;
         let find = sql!("subscription_find");
         let number = match session.optional_row(&find, &[&name]).await? {
-            Some(row) => column::<Option<u32>>(find.name, &row, 3)?,
+            Some(row) => column::<Option<u32>>(find.name, &row, "origin")?,
             None => None,
         };
         session.rows(&sql!("subscription_unplug"), &[&name]).await?;
@@ -341,10 +341,10 @@ impl Replication {
                 found: format!("there is no subscription {name}"),
             });
         };
-        if column::<String>(find.name, &row, 1)? != dsn {
-            let provider: String = column(find.name, &row, 0)?;
-            let known: Option<String> = column(find.name, &row, 2)?;
-            let fresh: String = column(find.name, &row, 3)?;
+        if column::<String>(find.name, &row, "dsn")? != dsn {
+            let provider: String = column(find.name, &row, "node_name")?;
+            let known: Option<String> = column(find.name, &row, "known")?;
+            let fresh: String = column(find.name, &row, "fresh")?;
             if known.is_none() {
                 session
                     .row(&sql!("interface_add"), &[&provider, &fresh, &dsn])
@@ -370,9 +370,9 @@ async fn find_subscription(
     let Some(row) = session.optional_row(&sql, &[&name]).await? else {
         return Ok(None);
     };
-    let slot: String = column(sql.name, &row, 0)?;
-    let status: String = column(sql.name, &row, 2)?;
-    let origin: Option<u32> = column(sql.name, &row, 3)?;
+    let slot: String = column(sql.name, &row, "sub_slot_name")?;
+    let status: String = column(sql.name, &row, "status")?;
+    let origin: Option<u32> = column(sql.name, &row, "origin")?;
     if status != "r" || origin.is_none() {
         return Err(SqlError::Unexpected {
             what: "creating a subscription",
@@ -402,7 +402,7 @@ async fn create_subscription(
     };
     let values: Params<'_> = &[&name, &provider, &dsn, &sets, &origins];
     let create = sql!("subscription_create");
-    let slot: String = column(create.name, &session.row(&create, values).await?, 0)?;
+    let slot: String = scalar(create.name, &session.row(&create, values).await?)?;
     session.row(&sql!("origin_create"), &[&slot]).await?;
     Ok(Subscription {
         slot,
@@ -420,7 +420,7 @@ pub(in crate::postgres) async fn hold_number(
     for hole in 0..HOLES_MAX {
         let filler = format!("{name}_{hole}");
         let row = session.row(&create, &[&filler]).await?;
-        if column::<u32>(create.name, &row, 0)? == number {
+        if scalar::<u32>(create.name, &row)? == number {
             return Ok(RetiredOrigin {
                 number,
                 name: filler,
@@ -436,12 +436,12 @@ pub(in crate::postgres) async fn hold_number(
 async fn wake_manager(session: &Session, names: &[&str]) -> Result<Vec<String>, SqlError> {
     let sql = sql!("workers");
     let row = session.row(&sql, &[&names]).await?;
-    let missing: Vec<String> = column(sql.name, &row, 2)?;
+    let missing: Vec<String> = column(sql.name, &row, "missing")?;
     // Also when none is missing: a manager that looked a moment too early sleeps on, with its node
     // locked, although the worker has come, and whoever changes a subscription next waits for it.
     let (supervisor, manager) = (
-        column::<Option<i32>>(sql.name, &row, 0)?,
-        column::<Option<i32>>(sql.name, &row, 1)?,
+        column::<Option<i32>>(sql.name, &row, "supervisor")?,
+        column::<Option<i32>>(sql.name, &row, "manager")?,
     );
     // The supervisor starts a manager for every other database each time it wakes, only to see it
     // end again: it is left alone where there is a manager.

@@ -17,15 +17,14 @@ impl Replication {
         let row = session
             .row(&sql, &[&wanted, &subscribers, &default])
             .await?;
-        let count = |index| {
-            column::<Option<i64>>(sql.name, &row, index).map(|it| it.map(i64::unsigned_abs))
-        };
-        let limiting: Option<String> = column(sql.name, &row, 3)?;
+        let count =
+            |name| column::<Option<i64>>(sql.name, &row, name).map(|it| it.map(i64::unsigned_abs));
+        let limiting: Option<String> = column(sql.name, &row, "limiting")?;
         Ok(FlowReading {
-            max_lag_s: column::<i32>(sql.name, &row, 0)?.unsigned_abs(),
-            totals: count(1)?.zip(count(2)?),
-            limiting: limiting.zip(count(4)?),
-            notification_queue: column(sql.name, &row, 5)?,
+            max_lag_s: column::<i32>(sql.name, &row, "seconds")?.unsigned_abs(),
+            totals: count("commits")?.zip(count("delay")?),
+            limiting: limiting.zip(count("lag")?),
+            notification_queue: column(sql.name, &row, "notification_queue")?,
         })
     }
 }

@@ -5,7 +5,7 @@
 
 use super::Replication;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{Session, SqlError, column, sql};
+use crate::postgres::client::session::{Session, SqlError, scalar, sql};
 use pgaa_core::ids::{DataEpoch, NodeId};
 
 /// When a heartbeat reaches the disk, and with it everything that was committed before it. Only
@@ -44,7 +44,7 @@ impl Replication {
         let row = session
             .row(&sql, &[&node.0, &epoch.0, &floor, &flush])
             .await?;
-        let number: i64 = column(sql.name, &row, 0)?;
+        let number: i64 = scalar(sql.name, &row)?;
         *kept = Some(session);
         Ok(number.unsigned_abs())
     }

@@ -4,7 +4,7 @@
 //! advances during a long one would take quadratic time and release nothing. So they are deferred, and read at most three
 //! times its WAL in all.
 
-use crate::postgres::client::session::{Session, SqlError, column, sql};
+use crate::postgres::client::session::{Session, SqlError, scalar, sql};
 use tokio_postgres::types::PgLsn;
 
 /// Is an advance worth its cost now?
@@ -14,7 +14,7 @@ pub(in crate::postgres) async fn is_advance_due(
     upto: PgLsn,
 ) -> Result<bool, SqlError> {
     let sql = sql!("slot_advance_due");
-    column(sql.name, &session.row(&sql, &[&slot, &upto]).await?, 0)
+    scalar(sql.name, &session.row(&sql, &[&slot, &upto]).await?)
 }
 
 /// Advances a slot, whatever that costs.

@@ -2,7 +2,7 @@
 
 use super::Replication;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{Session, SqlError, column, sql};
+use crate::postgres::client::session::{Session, SqlError, scalar, sql};
 use pgaa_core::ids::Lsn;
 use pgaa_core::observed::{AwaitedPosition, OrderFacts, ReceiverFacts};
 use serde::Deserialize;
@@ -61,7 +61,7 @@ pub(in crate::postgres) async fn read_receivers(
 ) -> Result<BTreeMap<String, ReceiverRow>, SqlError> {
     let sql = sql!("receivers");
     let row = session.row(&sql, &[&refreshes]).await?;
-    serde_json::from_str(column(sql.name, &row, 0)?).map_err(|error| SqlError::Unexpected {
+    serde_json::from_str(scalar(sql.name, &row)?).map_err(|error| SqlError::Unexpected {
         what: sql.name,
         found: error.to_string(),
     })

@@ -16,33 +16,35 @@ pub(in crate::postgres) async fn read_routes(
 ) -> Result<BTreeMap<String, (Route, bool)>, SqlError> {
     let sql = sql!("routes");
     let route = |row: &Row| {
-        let route = match (column(sql.name, row, 1)?, column(sql.name, row, 2)?) {
+        let route = match (
+            column(sql.name, row, "has_route")?,
+            column(sql.name, row, "relay")?,
+        ) {
             (_, Some(relay)) => Route::Relayed(relay),
-            (true, None) if column(sql.name, row, 4)? => Route::Closed,
+            (true, None) if column(sql.name, row, "is_closed")? => Route::Closed,
             (true, None) => Route::Refused,
             (false, None) => Route::Direct,
         };
         Ok((
-            column(sql.name, row, 0)?,
-            (route, column(sql.name, row, 3)?),
+            column(sql.name, row, "subscription")?,
+            (route, column(sql.name, row, "has_gap")?),
         ))
     };
     session.rows(&sql, &[]).await?.iter().map(route).collect()
 }
 
-/// Reads the columns of `subscriptions.sql` from `first` on.
+/// Reads the facts about causal order from a row of `subscriptions.sql`.
 pub(in crate::postgres) fn order_facts(
     what: &'static str,
     row: &Row,
-    first: usize,
 ) -> Result<OrderFacts, SqlError> {
-    let request: Option<String> = column(what, row, first)?;
-    let activity: Option<String> = column(what, row, first + 1)?;
-    let age = |index| {
-        let ms: Option<i64> = column(what, row, index)?;
+    let request: Option<String> = column(what, row, "request")?;
+    let activity: Option<String> = column(what, row, "query")?;
+    let age = |name| {
+        let ms: Option<i64> = column(what, row, name)?;
         Ok::<_, SqlError>(ms.map(|ms| Duration::from_millis(ms.max(0).unsigned_abs())))
     };
-    let transaction_age = age(first + 2)?;
+    let transaction_age = age("transaction_ms")?;
     let author = |entry: &str| Some(format!("pgaa_{}", entry.split_once('.')?.0));
     Ok(OrderFacts {
         route: Route::Direct,
@@ -52,7 +54,7 @@ pub(in crate::postgres) fn order_facts(
         awaited: activity
             .and_then(|activity| parse_awaited(&activity, transaction_age.unwrap_or_default())),
         is_in_transaction: transaction_age.is_some(),
-        worker_age: age(first + 3)?.unwrap_or_default(),
+        worker_age: age("worker_ms")?.unwrap_or_default(),
     })
 }
 

@@ -2,7 +2,7 @@
 
 use super::Replication;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{SqlError, column, sql};
+use crate::postgres::client::session::{SqlError, scalar, sql};
 use crate::postgres::client::wire::WireError;
 use crate::postgres::source::{Source, SourceError};
 use pgaa_core::stall::{LockOwner, SenderObservation, StreamProcess};
@@ -66,7 +66,7 @@ impl Replication {
         let mut workers = BTreeMap::new();
         for row in self.pool.pooled(Purpose::Observe).rows(&sql, &[]).await? {
             let row: StreamRow =
-                serde_json::from_str(column(sql.name, &row, 0)?).map_err(|error| {
+                serde_json::from_str(scalar(sql.name, &row)?).map_err(|error| {
                     SqlError::Unexpected {
                         what: sql.name,
                         found: error.to_string(),
@@ -89,7 +89,7 @@ impl Replication {
     pub async fn oldest_transaction_ms(&self) -> Result<u64, SqlError> {
         let sql = sql!("oldest_transaction");
         let row = self.pool.pooled(Purpose::Observe).row(&sql, &[]).await?;
-        Ok(column::<i64>(sql.name, &row, 0)?.unsigned_abs())
+        Ok(scalar::<i64>(sql.name, &row)?.unsigned_abs())
     }
 }
 

@@ -5,7 +5,7 @@
 use super::Rows;
 use super::queries::{WHAT, number_parameter, table_queries, unexpected_result};
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{SqlError, column, sql};
+use crate::postgres::client::session::{SqlError, column, scalar, sql};
 use pgaa_core::verify::{Digest, Key, Range, RowHash};
 use std::collections::BTreeMap;
 use tokio_postgres::Row;
@@ -89,7 +89,7 @@ impl Rows {
                 &[&range.after, &range.upto, &number_parameter(step)],
             )
             .await?;
-        let bound = rows.first().map(|row| column(what, row, 0)).transpose()?;
+        let bound = rows.first().map(|row| scalar(what, row)).transpose()?;
         self.pool.give_back(session);
         Ok(bound)
     }

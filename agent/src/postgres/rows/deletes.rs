@@ -9,7 +9,7 @@ use super::Rows;
 use super::queries::{canonical_keys, queries_if_any};
 use super::queue;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{Session, SqlError, column, sql};
+use crate::postgres::client::session::{Session, SqlError, column, scalar, sql};
 use crate::postgres::replication::own_slots;
 use log::warn;
 use pgaa_core::ids::{Lsn, NodeId};
@@ -84,7 +84,7 @@ impl Rows {
         let slot = sql!(shared "deletes_slot");
         let found = session.optional_row(&slot, &[&DELETES_SLOT]).await?;
         let readable = match &found {
-            Some(row) => column::<bool>(slot.name, row, 0)?,
+            Some(row) => column::<bool>(slot.name, row, "is_usable")?,
             None => false,
         };
         if readable && known.is_some() {
@@ -168,7 +168,7 @@ impl Rows {
         }
         let found = session.optional_row(&slot, &[&DELETES_SLOT]).await?;
         let readable = match &found {
-            Some(row) => column::<bool>(slot.name, row, 0)?,
+            Some(row) => column::<bool>(slot.name, row, "is_usable")?,
             None => false,
         };
         let (Some(row), true) = (found, readable) else {
@@ -176,10 +176,10 @@ impl Rows {
             deletes.unknown = true;
             return Ok(deletes);
         };
-        let confirmed: PgLsn = column(slot.name, &row, 1)?;
+        let confirmed: PgLsn = column(slot.name, &row, "confirmed")?;
         let deferred = delete_counters.deferred.filter(|(at, _)| *at == confirmed);
         let mut read = deferred.map_or(confirmed, |(_, skipped)| skipped);
-        let end: PgLsn = column(slot.name, &row, 2)?;
+        let end: PgLsn = column(slot.name, &row, "flushed")?;
         if self.pool.is_copying.load(Ordering::Relaxed) {
             // No application writes to a node that is being copied.
             own_slots::advance_if_due(&session, DELETES_SLOT, end).await?;
@@ -187,9 +187,10 @@ impl Rows {
             return Ok(deletes);
         }
         let unread = u64::from(end).saturating_sub(read.into());
-        let retains_too_much = unread > column::<i64>(slot.name, &row, 3)?.unsigned_abs()
+        let retains_too_much = unread
+            > column::<i64>(slot.name, &row, "retains_too_much")?.unsigned_abs()
             && own_slots::is_advance_due(&session, DELETES_SLOT, end).await?;
-        let inserted: PgLsn = column(slot.name, &row, 4)?;
+        let inserted: PgLsn = column(slot.name, &row, "inserted")?;
         let step = at_rest.map_or(WalStep::Decode, |(me, now, mesh)| {
             let wal = Lsn(read.into())..Lsn(inserted.into());
             delete_counters.watch.step(me, now, wal, mesh)
@@ -205,7 +206,7 @@ impl Rows {
             return Ok(deletes);
         }
         if let Some((_, now, _)) = at_rest {
-            let restart: PgLsn = column(slot.name, &row, 5)?;
+            let restart: PgLsn = column(slot.name, &row, "restart_lsn")?;
             let pause_ms = u64::from(end).saturating_sub(restart.into()) / BYTES_PER_MS;
             delete_counters.paused_until = Some(Mono(now.0 + pause_ms.min(PAUSE_MS_MAX)));
         }
@@ -248,7 +249,7 @@ impl DeleteCounters {
         now: Mono,
     ) -> Result<bool, SqlError> {
         let sql = sql!("relations_dropped");
-        let dropped = column(sql.name, &session.row(&sql, &[]).await?, 0)?;
+        let dropped = scalar(sql.name, &session.row(&sql, &[]).await?)?;
         let before = self.dropped.replace(dropped);
         if before.is_some_and(|before| dropped > before + DROPPED) {
             self.churned = Some(now);
@@ -293,13 +294,13 @@ async fn read_part(session: &Session, end: PgLsn) -> Result<WalPart, SqlError> {
     let row = session
         .row(&sql, &[&DELETES_SLOT, &end, &CHANGES, &(GONE_MAX + 1)])
         .await?;
-    let lines: Vec<String> = column(sql.name, &row, 2)?;
-    let times: Vec<i64> = column(sql.name, &row, 3)?;
+    let lines: Vec<String> = column(sql.name, &row, "lines")?;
+    let times: Vec<i64> = column(sql.name, &row, "times")?;
     Ok(WalPart {
-        changes: column(sql.name, &row, 0)?,
-        upto: column(sql.name, &row, 1)?,
+        changes: column(sql.name, &row, "changes")?,
+        upto: column(sql.name, &row, "upto")?,
         gone: lines.into_iter().zip(times).collect(),
-        next: column(sql.name, &row, 4)?,
+        next: column(sql.name, &row, "next")?,
     })
 }
 

@@ -2,7 +2,7 @@
 
 use super::Rows;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{Params, Session, SqlError, column, sql};
+use crate::postgres::client::session::{Params, Session, SqlError, column, scalar, sql};
 use pgaa_core::rows::Referrers;
 use pgaa_core::verify::{Key, Orphans, Range};
 use std::collections::BTreeSet;
@@ -17,11 +17,11 @@ fn orphans(
     constraint: &Row,
     rows: &[Row],
 ) -> Result<Option<Orphans>, SqlError> {
-    let keys = rows.iter().map(|row| column(what, row, 0));
+    let keys = rows.iter().map(|row| scalar(what, row));
     let found = Orphans {
-        constraint: column(what, constraint, 0)?,
-        table: column(what, constraint, 1)?,
-        parent: column(what, constraint, 2)?,
+        constraint: column(what, constraint, "name")?,
+        table: column(what, constraint, "child")?,
+        parent: column(what, constraint, "parent")?,
         keys: keys.collect::<Result<_, SqlError>>()?,
     };
     Ok(Some(found).filter(|found| !found.keys.is_empty()))
@@ -38,7 +38,7 @@ pub(super) async fn in_range(
     for row in session.rows(&sql, &[&tables, &false]).await? {
         let bounds: Params<'_> = &[&range.after, &range.upto];
         let rows = session
-            .rows_by(WHAT, column(sql.name, &row, 4)?, bounds)
+            .rows_by(WHAT, column(sql.name, &row, "range_query")?, bounds)
             .await?;
         found.extend(orphans(sql.name, &row, &rows)?);
     }
@@ -54,7 +54,7 @@ impl Rows {
         let flat: Vec<&String> = keys.iter().flatten().collect();
         let mut found = Vec::new();
         for row in session.rows(&sql, &[&vec![table], &true]).await? {
-            let query: String = column(sql.name, &row, 3)?;
+            let query: String = column(sql.name, &row, "keys_query")?;
             let rows = session.rows_by(WHAT, &query, &[&flat]).await?;
             found.extend(orphans(sql.name, &row, &rows)?);
         }
@@ -78,14 +78,14 @@ impl Rows {
             .pooled(Purpose::Compare)
             .row(&sql, &[&table])
             .await?;
-        column(sql.name, &row, 0)
+        scalar(sql.name, &row)
     }
 
     /// The tables whose rows can be orphans.
     pub async fn referring_tables(&self) -> Result<BTreeSet<String>, SqlError> {
         let sql = sql!("tables_referring");
         let rows = self.pool.pooled(Purpose::Compare).rows(&sql, &[]).await?;
-        rows.iter().map(|row| column(sql.name, row, 0)).collect()
+        rows.iter().map(|row| scalar(sql.name, row)).collect()
     }
 
     /// How many rows refer to the row of `table` with this key, by which foreign key.
@@ -94,17 +94,17 @@ impl Rows {
         let sql = sql!("referrers" of columns);
         let mut found = Vec::new();
         for row in session.rows(&sql, &[&table, key]).await? {
-            let query: String = column(sql.name, &row, 2)?;
+            let query: String = column(sql.name, &row, "count_query")?;
             let what = "looking for rows that refer to one";
             let counted = session.rows_by(what, &query, &[key]).await?;
-            let counted = counted.first().map(|row| column::<i64>(what, row, 0));
+            let counted = counted.first().map(|row| scalar::<i64>(what, row));
             let rows = counted.transpose()?.unwrap_or(0).unsigned_abs();
             if rows > 0 {
                 found.push(Referrers {
-                    constraint: column(sql.name, &row, 0)?,
-                    table: column(sql.name, &row, 1)?,
+                    constraint: column(sql.name, &row, "conname")?,
+                    table: column(sql.name, &row, "child")?,
                     rows,
-                    command: column(sql.name, &row, 3)?,
+                    command: column(sql.name, &row, "remedy")?,
                 });
             }
         }

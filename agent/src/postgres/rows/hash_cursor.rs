@@ -3,7 +3,7 @@
 use super::Rows;
 use super::write_back::lost_row_queries;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{Session, SqlError, column};
+use crate::postgres::client::session::{Session, SqlError, scalar};
 use std::sync::Arc;
 use tokio_postgres::Row;
 
@@ -44,7 +44,7 @@ impl HashCursor {
         let Some(row) = self.fetched.next() else {
             return Ok(None);
         };
-        let texts: Vec<String> = column(WHAT, &row, 0)?;
+        let texts: Vec<String> = scalar(WHAT, &row)?;
         let read = |[hash, address]: [String; 2]| {
             Some(LocatedHash {
                 hash: u128::from_str_radix(&hash, 16).ok()?,

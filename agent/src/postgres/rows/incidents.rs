@@ -7,7 +7,7 @@ use super::queue::QueuedRow;
 use super::queue::as_json;
 use super::write_back::AS_OWNER;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{Params, Session, SqlError, column, sql};
+use crate::postgres::client::session::{Params, Session, SqlError, column, scalar, sql};
 use crate::postgres::source::Source;
 use pgaa_core::rows::RowValues;
 use pgaa_core::rows::incident::IncidentCounts;
@@ -86,18 +86,18 @@ impl Rows {
     pub async fn incident_counts(&self) -> Result<(IncidentCounts, bool), SqlError> {
         let sql = sql!("incident_counts");
         let row = self.pool.pooled(Purpose::Change).row(&sql, &[]).await?;
-        let count = |index| column(sql.name, &row, index).map(i64::unsigned_abs);
+        let count = |name| column(sql.name, &row, name).map(i64::unsigned_abs);
         let counts = IncidentCounts {
-            removed: count(0)?,
-            undone: count(1)?,
-            orphan: count(2)?,
-            split: count(3)?,
-            late: count(5)?,
-            set_aside: count(6)?,
-            merged: count(7)?,
-            counter: count(8)?,
+            removed: count("removed")?,
+            undone: count("undone")?,
+            orphan: count("orphan")?,
+            split: count("split")?,
+            late: count("late")?,
+            set_aside: count("set_aside")?,
+            merged: count("merged")?,
+            counter: count("counter")?,
         };
-        Ok((counts, column(sql.name, &row, 4)?))
+        Ok((counts, column(sql.name, &row, "has_outbox")?))
     }
 
     /// Sends this node's incidents to all members, which must have the table.
@@ -112,10 +112,9 @@ impl Rows {
     /// Is a late commit still to be published or undone here? See `docs/design/late-commits.md`.
     pub async fn is_withdrawing(&self) -> Result<bool, SqlError> {
         let sql = sql!("withdrawals_due");
-        column(
+        scalar(
             sql.name,
             &self.pool.pooled(Purpose::Change).row(&sql, &[]).await?,
-            0,
         )
     }
 
@@ -152,7 +151,7 @@ impl Rows {
         let sql = sql!("incident_orphans");
         let values: Params<'_> = &[&orphans.table, &as_json(&orphans.keys)?, &orphans.parent];
         let rows = self.pool.pooled(Purpose::Change).rows(&sql, values).await?;
-        rows.iter().map(|row| column(sql.name, row, 0)).collect()
+        rows.iter().map(|row| scalar(sql.name, row)).collect()
     }
 
     /// Records that a change at this time has made two rows of one.
@@ -185,7 +184,7 @@ impl Rows {
             .pooled(Purpose::Long)
             .row(&sql, &[&ids, &decision])
             .await?;
-        column(sql.name, &row, 0)
+        scalar(sql.name, &row)
     }
 
     /// The groups of undecided incidents, the one with the oldest first.
@@ -214,7 +213,7 @@ impl Rows {
             .pooled(Purpose::Long)
             .row(&sql, &[&table, &kind, &kinds])
             .await?;
-        column(sql.name, &row, 0)
+        scalar(sql.name, &row)
     }
 
     /// Closes a published incident and changes the rows, in one transaction that all nodes get.
@@ -253,7 +252,10 @@ impl Rows {
         let Some(row) = session.optional_row(&sql, &[&table, key]).await? else {
             return Ok(None);
         };
-        let (owner, query): (&str, &str) = (column(sql.name, &row, 0)?, column(sql.name, &row, 1)?);
+        let (owner, query): (&str, &str) = (
+            column(sql.name, &row, "owner")?,
+            column(sql.name, &row, "query")?,
+        );
         let Some(found) = session
             .optional_row(&AS_OWNER, &[&owner, &query, key, key])
             .await?
@@ -261,7 +263,7 @@ impl Rows {
             return Ok(None);
         };
         Ok(serde_json::from_str(
-            &column::<Vec<String>>(sql.name, &found, 0)?.concat(),
+            &column::<Vec<String>>(sql.name, &found, "owner")?.concat(),
         )?)
     }
 }
@@ -278,8 +280,10 @@ async fn remedy_in(session: &Session, ids: &[i64], remedy: Remedy<'_>) -> anyhow
     anyhow::ensure!(decided.len() == ids.len(), "it was decided meanwhile");
     let (sql, none) = (sql!("incident_statements"), None::<Vec<String>>);
     for row in session.rows(&sql, &[&ids, &changes]).await? {
-        let (owner, statement): (&str, &str) =
-            (column(sql.name, &row, 0)?, column(sql.name, &row, 1)?);
+        let (owner, statement): (&str, &str) = (
+            column(sql.name, &row, "owner")?,
+            column(sql.name, &row, "statements")?,
+        );
         session
             .rows(&AS_OWNER, &[&owner, &statement, &none, &none])
             .await?;

@@ -6,7 +6,7 @@ use super::Rows;
 use super::compare::ComparedTable;
 use super::queries::{WHAT, unexpected_result};
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{Session, SqlError, column, sql};
+use crate::postgres::client::session::{Session, SqlError, column, scalar, sql};
 use pgaa_core::keyless::{Bucket, BucketQuery, CountRepair};
 use pgaa_core::rows::RowValues;
 use std::collections::BTreeMap;
@@ -118,7 +118,8 @@ impl Rows {
                 "{table} is not replicated in full here, or has a key; see: pgaa-agent status"
             ))
         })?;
-        let (pages, queries): (i64, Vec<String>) = (column(WHAT, &row, 1)?, column(WHAT, &row, 2)?);
+        let (pages, queries): (i64, Vec<String>) =
+            (column(WHAT, &row, "pages")?, column(WHAT, &row, "queries")?);
         let next_page = page
             .checked_add(PAGES)
             .filter(|next| i64::from(*next) < pages);
@@ -142,7 +143,7 @@ impl Rows {
             .rows_by(WHAT, text, &[&bounds.as_slice(), &parents])
             .await?
         {
-            let texts: Vec<Option<String>> = column(WHAT, &one, 0)?;
+            let texts: Vec<Option<String>> = scalar(WHAT, &one)?;
             let (id, value) = number_at(&texts, 0)
                 .zip(read(&texts))
                 .ok_or_else(|| unexpected_result("an unreadable row".to_owned()))?;
@@ -150,7 +151,7 @@ impl Rows {
         }
         self.pool.give_back(session);
         Ok(TablePart {
-            shape: column(WHAT, &row, 0)?,
+            shape: column(WHAT, &row, "shape")?,
             next_page,
             found,
         })
@@ -196,7 +197,7 @@ impl Rows {
     pub async fn newest_unapplied(&self) -> Result<Option<SystemTime>, SqlError> {
         let sql = sql!("unapplied_newest");
         let row = self.pool.pooled(Purpose::Queue).row(&sql, &[]).await?;
-        column(sql.name, &row, 0)
+        scalar(sql.name, &row)
     }
 
     /// Tries such changes again. Discards those that still find no row and arrived up to `complete`.

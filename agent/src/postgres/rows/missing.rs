@@ -37,8 +37,8 @@ impl Rows {
         let rows = self.pool.pooled(Purpose::Change).rows(&sql, &[]).await?;
         let count = |row| {
             Ok((
-                column(sql.name, row, 0)?,
-                column::<i64>(sql.name, row, 1)?.unsigned_abs(),
+                column(sql.name, row, "relation")?,
+                column::<i64>(sql.name, row, "row_count")?.unsigned_abs(),
             ))
         };
         rows.iter().map(count).collect()

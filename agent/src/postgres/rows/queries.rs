@@ -1,6 +1,6 @@
 //! The queries that compare and repair one table, as the server itself writes them.
 
-use crate::postgres::client::session::{Session, SqlError, column, sql};
+use crate::postgres::client::session::{Session, SqlError, column, scalar, sql};
 use pgaa_core::verify::Key;
 use std::collections::BTreeMap;
 
@@ -107,9 +107,9 @@ async fn write_queries(session: &Session, table: &str) -> Result<Option<Queries>
     let Some(row) = session.optional_row(&sql, &[&table]).await? else {
         return Ok(None);
     };
-    let mut reading: Vec<String> = column(sql.name, &row, 2)?;
+    let mut reading: Vec<String> = column(sql.name, &row, "reading_queries")?;
     let lock = reading.pop_if(|_| table != LARGE_OBJECTS);
-    let repairing: Vec<Option<String>> = column(sql.name, &row, 3)?;
+    let repairing: Vec<Option<String>> = column(sql.name, &row, "repairing_queries")?;
     let (Ok(reading), Ok([insert, update, delete, insert_many])) = (
         <[String; 10]>::try_from(reading),
         <[_; 4]>::try_from(repairing),
@@ -130,8 +130,8 @@ async fn write_queries(session: &Session, table: &str) -> Result<Option<Queries>
     ] = reading;
     let missing = || unexpected_result("a query is missing".to_owned());
     Ok(Some(Queries {
-        shape: column(sql.name, &row, 0)?,
-        runs_code: column(sql.name, &row, 1)?,
+        shape: column(sql.name, &row, "shape")?,
+        runs_code: column(sql.name, &row, "of_users")?,
         digest,
         bound,
         rows,
@@ -147,9 +147,9 @@ async fn write_queries(session: &Session, table: &str) -> Result<Option<Queries>
         insert_many,
         update,
         delete: delete.ok_or_else(missing)?,
-        key: column(sql.name, &row, 4)?,
-        columns: column(sql.name, &row, 5)?,
-        deferrable: column(sql.name, &row, 6)?,
+        key: column(sql.name, &row, "key_names")?,
+        columns: column(sql.name, &row, "columns")?,
+        deferrable: column(sql.name, &row, "deferrable")?,
     }))
 }
 
@@ -170,7 +170,7 @@ pub(in crate::postgres) async fn canonical_keys(
     for keys in keys.chunks(KEYS_AT_ONCE) {
         let flat: Vec<&String> = keys.iter().flatten().collect();
         for row in session.rows_by(WHAT, &queries.canonical, &[&flat]).await? {
-            found.push(column(WHAT, &row, 0)?);
+            found.push(scalar(WHAT, &row)?);
         }
     }
     match found.len() == keys.len() {

@@ -4,7 +4,7 @@
 
 use super::Rows;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{Session, Sql, SqlError, column, sql};
+use crate::postgres::client::session::{Session, Sql, SqlError, column, scalar, sql};
 use pgaa_core::rows::{ORDER_MAX, QueueReason, QueuedKey};
 use pgaa_core::verify::Key;
 use serde::Serialize;
@@ -106,7 +106,7 @@ impl Rows {
     pub async fn pending_count(&self, most: i64) -> Result<u64, SqlError> {
         let sql = sql!("pending_count");
         let row = self.pool.pooled(Purpose::Queue).row(&sql, &[&most]).await?;
-        column(sql.name, &row, 0).map(i64::unsigned_abs)
+        scalar(sql.name, &row).map(i64::unsigned_abs)
     }
 
     /// Has all replicated tables compared as a whole.
@@ -135,17 +135,17 @@ impl Rows {
             .await?;
         let one = |row| {
             Ok(QueuedRow {
-                table: column(sql.name, row, 0)?,
-                key: column(sql.name, row, 1)?,
-                cut: column(sql.name, row, 2)?,
-                digest: column(sql.name, row, 3)?,
-                queued_us: column(sql.name, row, 4)?,
-                ordered: column::<Option<i64>>(sql.name, row, 5)?
+                table: column(sql.name, row, "relation")?,
+                key: column(sql.name, row, "key")?,
+                cut: column(sql.name, row, "cut")?,
+                digest: column(sql.name, row, "digest")?,
+                queued_us: column(sql.name, row, "queued_us")?,
+                ordered: column::<Option<i64>>(sql.name, row, "ordered")?
                     .map(|age_ms| Duration::from_millis(u64::try_from(age_ms).unwrap_or(0))),
-                skipped_us: column(sql.name, row, 6)?,
-                deleted_us: column(sql.name, row, 7)?,
-                lost: column(sql.name, row, 8)?,
-                moved_to: column::<Option<&str>>(sql.name, row, 9)?
+                skipped_us: column(sql.name, row, "skipped_us")?,
+                deleted_us: column(sql.name, row, "deleted_us")?,
+                lost: column(sql.name, row, "lost")?,
+                moved_to: column::<Option<&str>>(sql.name, row, "moved_to")?
                     .and_then(|json| serde_json::from_str(json).ok()),
             })
         };
@@ -156,14 +156,14 @@ impl Rows {
     pub async fn has_lost_queued_keys(&self) -> Result<bool, SqlError> {
         let sql = sql!("suspects_lost");
         let row = self.pool.pooled(Purpose::Queue).row(&sql, &[]).await?;
-        column(sql.name, &row, 0)
+        scalar(sql.name, &row)
     }
 
     /// A table whose rows have waited longer than this for a comparison.
     pub async fn overdue_table(&self, wait_max: Duration) -> Result<Option<String>, SqlError> {
         let (session, sql) = (self.pool.pooled(Purpose::Queue), sql!("suspects_overdue"));
         let rows = session.rows(&sql, &[&wait_max.as_secs_f64()]).await?;
-        rows.first().map(|row| column(sql.name, row, 0)).transpose()
+        rows.first().map(|row| scalar(sql.name, row)).transpose()
     }
 
     /// How many rows are in the list, counted up to `count_max`.
@@ -174,7 +174,7 @@ impl Rows {
             .pooled(Purpose::Queue)
             .row(&sql, &[&count_max])
             .await?;
-        Ok(column::<i64>(sql.name, &row, 0)?.unsigned_abs())
+        Ok(scalar::<i64>(sql.name, &row)?.unsigned_abs())
     }
 
     /// Dequeues keys that are equal on all nodes.

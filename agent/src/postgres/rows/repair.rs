@@ -10,7 +10,7 @@ use super::queue::as_json;
 use super::versions::OLD_US;
 use crate::postgres::client::pool::Pool;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{Params, Session, SqlError, column, sql};
+use crate::postgres::client::session::{Params, Session, SqlError, scalar, sql};
 use collision::{CollisionStatements, ConflictingRowSearch};
 use futures_util::future::join_all;
 use pgaa_core::ids::NodeId;
@@ -110,7 +110,7 @@ impl Rows {
     /// The table that has this name now.
     pub async fn table_oid(&self, table: &str) -> Result<Option<u32>, SqlError> {
         let (session, sql) = (self.pool.pooled(Purpose::Queue), sql!("table_oid"));
-        column(sql.name, &session.row(&sql, &[&table]).await?, 0)
+        scalar(sql.name, &session.row(&sql, &[&table]).await?)
     }
 
     async fn open_repairs(&self, table: &str, origin: &str) -> Result<Repairs, SqlError> {
@@ -231,7 +231,7 @@ impl Repairs {
             &until_us,
         ];
         match self.session.rows_by(WHAT, statement, params).await {
-            Ok(keys) => keys.iter().map(|row| column(WHAT, row, 0)).collect(),
+            Ok(keys) => keys.iter().map(|row| scalar(WHAT, row)).collect(),
             Err(SqlError::Refused { .. } | SqlError::TimedOut { .. }) => Ok(BTreeSet::new()),
             Err(error) => Err(error),
         }
@@ -271,7 +271,7 @@ impl Repairs {
     /// Microseconds since 1970-01-01 UTC, by the server.
     async fn server_clock_us(&self) -> Result<i64, SqlError> {
         let sql = sql!("server_clock");
-        column(sql.name, &self.session.row(&sql, &[]).await?, 0)
+        scalar(sql.name, &self.session.row(&sql, &[]).await?)
     }
 
     /// Repairs one row, if it still is what was seen, and it isn't later than `until_us` by the
@@ -343,7 +343,7 @@ impl Repairs {
     ) -> Result<RepairOutcome, SqlError> {
         let rows = self.session.rows_prepared(WHAT, statement, params).await?;
         let repaired: i64 = match rows.first() {
-            Some(row) => column(WHAT, row, 0)?,
+            Some(row) => scalar(WHAT, row)?,
             None => 0,
         };
         Ok(match repaired {

@@ -58,13 +58,16 @@ impl Rows {
             .await?;
         let (mut objects, mut bytes) = (BTreeMap::new(), 0);
         for row in &rows {
-            let kind: String = column(sql.name, row, 0)?;
-            let name: String = column(sql.name, row, 1)?;
+            let kind: String = column(sql.name, row, "kind")?;
+            let name: String = column(sql.name, row, "name")?;
             bytes += kind.len() + name.len();
             if objects.len() == PAGE_MAX || bytes > PAGE_BYTES_MAX {
                 break;
             }
-            let hash = [column(sql.name, row, 2)?, column(sql.name, row, 3)?];
+            let hash = [
+                column(sql.name, row, "first_hash")?,
+                column(sql.name, row, "second_hash")?,
+            ];
             objects.insert(ObjectName { kind, name }, hash);
         }
         self.pool.give_back(session);
@@ -118,18 +121,21 @@ impl Rows {
         let (mut defined, mut bytes) = (BTreeMap::new(), 0);
         for row in &rows {
             let object = ObjectName {
-                kind: column(sql.name, row, 0)?,
-                name: column(sql.name, row, 1)?,
+                kind: column(sql.name, row, "kind")?,
+                name: column(sql.name, row, "name")?,
             };
-            let mut text: String = column(sql.name, row, 4)?;
+            let mut text: String = column(sql.name, row, "text")?;
             bytes += text.len();
             if bytes > TEXTS_BYTES_MAX {
                 text.clear();
             }
             let definition = Definition {
-                hash: [column(sql.name, row, 2)?, column(sql.name, row, 3)?],
+                hash: [
+                    column(sql.name, row, "first_hash")?,
+                    column(sql.name, row, "second_hash")?,
+                ],
                 text,
-                within: column(sql.name, row, 5)?,
+                within: column(sql.name, row, "within")?,
             };
             defined.insert(object, definition);
         }

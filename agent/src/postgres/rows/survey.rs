@@ -39,11 +39,14 @@ impl Rows {
         let session = self.pool.take(Purpose::Compare).await?;
         let mut digests = BTreeMap::new();
         for table in read_small_tables(&session, tables).await? {
-            let row = session.rows_of(WHAT, column(WHAT, &table, 2)?).await?.pop();
+            let row = session
+                .rows_of(WHAT, column(WHAT, &table, "digest_query")?)
+                .await?
+                .pop();
             let row = row.ok_or_else(|| unexpected_result("no row".to_owned()))?;
-            let shape = column(WHAT, &table, 1)?;
+            let shape = column(WHAT, &table, "shape")?;
             digests.insert(
-                column(WHAT, &table, 0)?,
+                column(WHAT, &table, "name")?,
                 (shape, super::compare::read_digest(&row)?),
             );
         }
@@ -55,7 +58,7 @@ impl Rows {
     pub async fn small_without_orphans(&self, tables: &[String]) -> Result<Vec<String>, SqlError> {
         let session = self.pool.take(Purpose::Compare).await?;
         let found = read_small_tables(&session, tables).await?;
-        let names = found.iter().map(|table| column(WHAT, table, 0));
+        let names = found.iter().map(|table| column(WHAT, table, "name"));
         let mut names: Vec<String> = names.collect::<Result<_, _>>()?;
         for orphans in foreign_keys::in_range(&session, &names, &Range::default()).await? {
             names.retain(|name| *name != orphans.table);

@@ -2,7 +2,7 @@
 
 use super::Rows;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{SqlError, column, sql};
+use crate::postgres::client::session::{SqlError, column, scalar, sql};
 use std::time::SystemTime;
 
 /// A row of `pgaa.unverified_table`.
@@ -24,12 +24,12 @@ impl Rows {
         let sql = sql!("unverified");
         let rows = self.pool.pooled(Purpose::Change).rows(&sql, &[]).await?;
         let one = |row| {
-            let state: &str = column(sql.name, row, 1)?;
+            let state: &str = column(sql.name, row, "state")?;
             Ok(UnverifiedTable {
-                name: column(sql.name, row, 0)?,
+                name: column(sql.name, row, "name")?,
                 differs: state == "differs",
                 needs_choice: state != "queued",
-                queued_at: column(sql.name, row, 2)?,
+                queued_at: column(sql.name, row, "queued_at")?,
             })
         };
         rows.iter().map(one).collect()
@@ -61,7 +61,6 @@ impl Rows {
             .pooled(Purpose::Change)
             .rows(&sql, &[&table.name, &table.queued_at])
             .await?;
-        rows.first()
-            .map_or(Ok(false), |row| column(sql.name, row, 0))
+        rows.first().map_or(Ok(false), |row| scalar(sql.name, row))
     }
 }

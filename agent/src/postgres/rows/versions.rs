@@ -8,7 +8,7 @@ use super::queries::{
 };
 use super::queue::as_json;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{Session, SqlError, column, sql};
+use crate::postgres::client::session::{Session, SqlError, column, scalar, sql};
 use pgaa_core::ids::NodeId;
 use pgaa_core::rows::{ANY_VERSION, Content, RowState, Stamp, ValuePart, Version};
 use pgaa_core::verify::Key;
@@ -46,8 +46,8 @@ async fn read_origins(
         .collect();
     origins.insert(0, (me, false));
     for row in session.rows(&sql, &[&own]).await? {
-        let number: i64 = column(sql.name, &row, 0)?;
-        let name: String = column(sql.name, &row, 1)?;
+        let number: i64 = column(sql.name, &row, "roident")?;
+        let name: String = column(sql.name, &row, "roname")?;
         let author = name.strip_prefix(&own).map(Uuid::parse_str);
         if let Some(Ok(author)) = author {
             origins.insert(number, (NodeId(author), true));
@@ -94,7 +94,7 @@ impl Rows {
         let deleted = own_deletes(&session, table, &keys).await?;
         let known = sql!("deletes_known");
         let since = match session.optional_row(&known, &[]).await? {
-            Some(row) => column::<Option<i64>>(known.name, &row, 0)?,
+            Some(row) => scalar::<Option<i64>>(known.name, &row)?,
             None => Some(i64::MAX),
         };
         self.pool.give_back(session);
@@ -131,7 +131,7 @@ impl Rows {
             )
             .await?;
         self.pool.give_back(session);
-        rows.iter().map(|row| column(WHAT, row, 0)).collect()
+        rows.iter().map(|row| scalar(WHAT, row)).collect()
     }
 
     /// The columns whose values make a row: all but generated ones.
@@ -146,7 +146,12 @@ impl Rows {
     pub async fn replicated_keys(&self) -> Result<BTreeMap<String, Vec<String>>, SqlError> {
         let sql = sql!("replicated_keys");
         let rows = self.pool.pooled(Purpose::Compare).rows(&sql, &[]).await?;
-        let one = |row| Ok((column(sql.name, row, 0)?, column(sql.name, row, 1)?));
+        let one = |row| {
+            Ok((
+                column(sql.name, row, "name")?,
+                column(sql.name, row, "key")?,
+            ))
+        };
         rows.iter().map(one).collect()
     }
 
@@ -283,13 +288,13 @@ async fn own_deletes(
     let keys = as_json(keys)?;
     let mut found = BTreeMap::new();
     for row in session.rows(&sql, &[&table, &keys]).await? {
-        let index: i64 = column(sql.name, &row, 0)?;
+        let index: i64 = column(sql.name, &row, "place")?;
         let index = usize::try_from(index - 1).unwrap_or(usize::MAX);
         let delete = OwnDelete {
-            at_us: column(sql.name, &row, 1)?,
-            ordered: column(sql.name, &row, 2)?,
-            skipped_us: column(sql.name, &row, 3)?,
-            dropped_us: column(sql.name, &row, 4)?,
+            at_us: column(sql.name, &row, "at_us")?,
+            ordered: column(sql.name, &row, "ordered")?,
+            skipped_us: column(sql.name, &row, "skipped_us")?,
+            dropped_us: column(sql.name, &row, "dropped_us")?,
         };
         found.insert(index, delete);
     }

@@ -5,7 +5,7 @@
 
 use super::Rows;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{Session, Sql, SqlError, column, sql};
+use crate::postgres::client::session::{Session, Sql, SqlError, column, scalar, sql};
 use pgaa_core::verify::Key;
 use tokio_postgres::Row;
 
@@ -46,12 +46,12 @@ pub(super) async fn lost_row_queries(
         });
     };
     Ok(LostRowQueries {
-        structure: column(sql.name, &row, 0)?,
-        owner: column(sql.name, &row, 1)?,
-        fetch: column(sql.name, &row, 2)?,
-        insert: column(sql.name, &row, 3)?,
-        update: column(sql.name, &row, 4)?,
-        hashes: column(sql.name, &row, 5)?,
+        structure: column(sql.name, &row, "structure")?,
+        owner: column(sql.name, &row, "owner")?,
+        fetch: column(sql.name, &row, "fetch_query")?,
+        insert: column(sql.name, &row, "insert_query")?,
+        update: column(sql.name, &row, "update_query")?,
+        hashes: column(sql.name, &row, "hashes_query")?,
     })
 }
 
@@ -74,7 +74,7 @@ async fn write_as_owner(
     let values: crate::postgres::client::session::Params<'_> = &[&owner, &statement, &rows, &seen];
     let written = session.rows(&sql, values).await?;
     // The session ends here: code of users ran in it (see `schema/functions/security/run_as.sql`).
-    written.iter().map(|row| column(sql.name, row, 0)).collect()
+    written.iter().map(|row| scalar(sql.name, row)).collect()
 }
 
 impl Rows {
@@ -82,14 +82,19 @@ impl Rows {
     pub async fn user_tables(&self) -> Result<Vec<String>, SqlError> {
         let sql = sql!("user_tables");
         let rows = self.pool.pooled(Purpose::Observe).rows(&sql, &[]).await?;
-        rows.iter().map(|row| column(sql.name, row, 0)).collect()
+        rows.iter().map(|row| scalar(sql.name, row)).collect()
     }
 
     /// The foreign keys between tables, as child and parent.
     pub async fn references(&self) -> Result<Vec<(String, String)>, SqlError> {
         let sql = sql!("references");
         let rows = self.pool.pooled(Purpose::Observe).rows(&sql, &[]).await?;
-        let pair = |row: &Row| Ok((column(sql.name, row, 0)?, column(sql.name, row, 1)?));
+        let pair = |row: &Row| {
+            Ok((
+                column(sql.name, row, "child")?,
+                column(sql.name, row, "parent")?,
+            ))
+        };
         rows.iter().map(pair).collect()
     }
 

@@ -6,7 +6,7 @@ mod functions;
 mod migrations;
 
 use super::client::pool::supported_format;
-use super::client::session::{Params, Session, Sql, SqlError, column, sql};
+use super::client::session::{Params, Session, Sql, SqlError, scalar, sql};
 use migrations::MIGRATIONS;
 
 /// The files that the queries for rows need, each by the name of a function. A restored copy of an old backup lacks them.
@@ -51,5 +51,5 @@ pub(super) async fn upgrade_schema(session: &Session) -> Result<(), SqlError> {
 /// Does this node wait until all members are upgraded?
 pub(super) async fn awaits_upgrade(session: &Session) -> Result<bool, SqlError> {
     let sql = sql!("upgrade_awaited");
-    column(sql.name, &session.row(&sql, &[]).await?, 0)
+    scalar(sql.name, &session.row(&sql, &[]).await?)
 }

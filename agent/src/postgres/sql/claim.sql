@@ -3,5 +3,5 @@
 WITH claimed AS (
     UPDATE pgaa.local AS l SET node = $1 WHERE l.node IS NULL RETURNING l.node
 )
-SELECT coalesce((SELECT c.node FROM claimed AS c), l.node), l.epoch
+SELECT coalesce((SELECT c.node FROM claimed AS c), l.node) AS node, l.epoch
   FROM pgaa.local AS l

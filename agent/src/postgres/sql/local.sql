@@ -1,5 +1,5 @@
 -- The data epoch, and the local pglogical node with the DSN it announces. One row. Reads only.
-SELECT (SELECT l.epoch FROM pgaa.local AS l),
+SELECT (SELECT l.epoch FROM pgaa.local AS l) AS epoch,
        n.node_name,
        i.if_dsn
   FROM (SELECT 1) AS one

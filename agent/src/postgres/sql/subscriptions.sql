@@ -11,24 +11,24 @@ SELECT s.sub_name,
        n.node_name,
        s.sub_slot_name,
        s.sub_enabled,
-       a.backend_type IS NOT NULL,
-       coalesce(pg_catalog.cardinality(s.sub_forward_origins), 0) = 0,
+       a.backend_type IS NOT NULL AS worker,
+       coalesce(pg_catalog.cardinality(s.sub_forward_origins), 0) = 0 AS forwards_nothing,
        (SELECT y.sync_status FROM pglogical.local_sync_status AS y
-         WHERE y.sync_subid = s.sub_id AND y.sync_nspname IS NULL),
+         WHERE y.sync_subid = s.sub_id AND y.sync_nspname IS NULL) AS status,
        EXISTS (SELECT FROM pg_catalog.pg_replication_origin AS o
-                WHERE o.roname = s.sub_slot_name::text),
+                WHERE o.roname = s.sub_slot_name::text) AS origin,
        -- As pgaa.without_request(), which an older database lacks.
-       pg_catalog.regexp_replace(i.if_dsn, ' -c pgaa[.]stream=[0-9a-f,.]*''$', ''''),
+       pg_catalog.regexp_replace(i.if_dsn, ' -c pgaa[.]stream=[0-9a-f,.]*''$', '''') AS dsn,
        -- Members rely on the position of a disabled one, so that is on disk.
        coalesce((SELECT CASE WHEN s.sub_enabled THEN t.remote_lsn ELSE pg_catalog.pg_replication_origin_progress(t.external_id, true) END
                    FROM pg_catalog.pg_replication_origin_status AS t
-                  WHERE t.external_id = s.sub_slot_name::text), '0/0'),
+                  WHERE t.external_id = s.sub_slot_name::text), '0/0') AS position,
        -- After the position: the count includes all changes up to there.
-       pg_catalog.current_setting('pgaa.anomalies', true),
-       pg_catalog.substring(i.if_dsn, ' -c pgaa[.]stream=([0-9a-f,.]*)''$'),
+       pg_catalog.current_setting('pgaa.anomalies', true) AS anomalies,
+       pg_catalog.substring(i.if_dsn, ' -c pgaa[.]stream=([0-9a-f,.]*)''$') AS request,
        a.query,
-       (extract(epoch FROM pg_catalog.clock_timestamp() - a.xact_start) * 1000)::int8,
-       (extract(epoch FROM pg_catalog.clock_timestamp() - a.backend_start) * 1000)::int8
+       (extract(epoch FROM pg_catalog.clock_timestamp() - a.xact_start) * 1000)::int8 AS transaction_ms,
+       (extract(epoch FROM pg_catalog.clock_timestamp() - a.backend_start) * 1000)::int8 AS worker_ms
   FROM pglogical.subscription AS s
   JOIN pglogical.local_node AS here ON here.node_id = s.sub_target
   JOIN pglogical.node AS n ON n.node_id = s.sub_origin

@@ -6,7 +6,7 @@ mod triggers;
 
 use crate::postgres::client::pool::Pool;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{Session, SqlError, column, sql};
+use crate::postgres::client::session::{Session, SqlError, column, scalar, sql};
 use crate::postgres::ddl::sequences;
 use crate::postgres::{USER_SET, schema};
 use pgaa_core::observed::{ReplicaTrigger, SequenceFacts, TableFacts};
@@ -69,17 +69,17 @@ pub(in crate::postgres) async fn read_structure(
     let mut tables = Vec::with_capacity(rows.len());
     let mut oids = Vec::with_capacity(rows.len());
     for row in &rows {
-        let oid: u32 = column(sql.name, row, 0)?;
+        let oid: u32 = column(sql.name, row, "oid")?;
         tables.push(TableFacts {
-            name: column(sql.name, row, 1)?,
-            structure: column::<i64>(sql.name, row, 2)?.cast_unsigned(),
-            primary_key: column(sql.name, row, 3)?,
-            replicable: column(sql.name, row, 4)?,
+            name: column(sql.name, row, "name")?,
+            structure: column::<i64>(sql.name, row, "structure")?.cast_unsigned(),
+            primary_key: column(sql.name, row, "sends_changes")?,
+            replicable: column(sql.name, row, "replicable")?,
             replicated: replicated.contains(&oid),
             plain_sequences: feeding.remove(&oid).unwrap_or_default(),
         });
         // Rows that an extension's script has written are not user data.
-        if !column::<bool>(sql.name, row, 5)? {
+        if !column::<bool>(sql.name, row, "of_extension")? {
             oids.push(oid);
         }
     }
@@ -108,27 +108,27 @@ async fn read_send_modes(session: &Session) -> Result<SendModes, SqlError> {
     let sql = sql!("row_changes_sent");
     let row = session.row(&sql, &[]).await?;
     Ok(SendModes {
-        row_changes: column(sql.name, &row, 0)?,
-        whole_database: column(sql.name, &row, 1)?,
+        row_changes: column(sql.name, &row, "sends_row_changes")?,
+        whole_database: column(sql.name, &row, "sends_whole_database")?,
     })
 }
 
 async fn replicated_oids(session: &Session) -> Result<BTreeSet<u32>, SqlError> {
     let sql = sql!("replicated_tables");
     let rows = session.rows(&sql, &[]).await?;
-    rows.iter().map(|row| column(sql.name, row, 0)).collect()
+    rows.iter().map(|row| scalar(sql.name, row)).collect()
 }
 
 /// A digest of the schema changes that have run here.
 async fn schema_change_digest(session: &Session) -> Result<u64, SqlError> {
     let sql = sql!("schema_changes");
     let row = session.row(&sql, &[]).await?;
-    Ok(column::<i64>(sql.name, &row, 0)?.cast_unsigned())
+    Ok(scalar::<i64>(sql.name, &row)?.cast_unsigned())
 }
 
 async fn new_owners(session: &Session) -> Result<bool, SqlError> {
     let sql = sql!("owners_new");
-    column(sql.name, &session.row(&sql, &[]).await?, 0)
+    scalar(sql.name, &session.row(&sql, &[]).await?)
 }
 
 async fn plain_sequences(
@@ -159,15 +159,15 @@ async fn unreplicated(
         rows.extend(session.rows(&sql!("unsent_large_objects"), &[]).await?);
     }
     for row in rows {
-        let word: String = column(sql.name, &row, 0)?;
+        let word: String = column(sql.name, &row, "kind")?;
         let kind = UnreplicatedKind::from_word(&word);
         found.push(Unreplicated {
             kind: kind.ok_or_else(|| SqlError::Unexpected {
                 what: sql.name,
                 found: format!("{word:?} is no kind of object"),
             })?,
-            count: column::<i64>(sql.name, &row, 1)?.unsigned_abs(),
-            names: column(sql.name, &row, 2)?,
+            count: column::<i64>(sql.name, &row, "count")?.unsigned_abs(),
+            names: column(sql.name, &row, "names")?,
         });
     }
     found.sort_by_key(|one| one.kind);
@@ -182,8 +182,8 @@ async fn replica_triggers(
     let rows = session.rows(&sql, &[excluded]).await?;
     let trigger = |row| {
         Ok(ReplicaTrigger {
-            name: column(sql.name, row, 0)?,
-            command: column(sql.name, row, 1)?,
+            name: column(sql.name, row, "name")?,
+            command: column(sql.name, row, "command")?,
         })
     };
     rows.iter().map(trigger).collect()
@@ -195,7 +195,7 @@ async fn any_rows(session: &Session, oids: &Vec<u32>, in_mesh: bool) -> Result<b
         .await?
     {
         for row in session.rows_of("looking for rows", &query).await? {
-            if column::<bool>("looking for rows", &row, 0)? {
+            if scalar::<bool>("looking for rows", &row)? {
                 return Ok(true);
             }
         }
@@ -238,10 +238,10 @@ impl Tables {
         self.pool.give_back(session);
         let mut names = Vec::new();
         for row in &rows {
-            let sends_changes: bool = column(sql.name, row, 3)?;
-            let replicable: bool = column(sql.name, row, 4)?;
-            if sends_changes && replicable && replicated.contains(&column(sql.name, row, 0)?) {
-                names.push(column(sql.name, row, 1)?);
+            let sends_changes: bool = column(sql.name, row, "sends_changes")?;
+            let replicable: bool = column(sql.name, row, "replicable")?;
+            if sends_changes && replicable && replicated.contains(&column(sql.name, row, "oid")?) {
+                names.push(column(sql.name, row, "name")?);
             }
         }
         Ok(names)
@@ -306,8 +306,10 @@ impl Tables {
         );
         let mut oids = Vec::new();
         for row in session.rows(&sql, &[&names, &USER_SET]).await? {
-            let (name, oid): (&str, Option<u32>) =
-                (column(sql.name, &row, 0)?, column(sql.name, &row, 1)?);
+            let (name, oid): (&str, Option<u32>) = (
+                column(sql.name, &row, "name")?,
+                column(sql.name, &row, "oid")?,
+            );
             oids.push(oid.ok_or_else(|| no_such_table(name))?);
         }
         for batch in oids.chunks(BATCH) {
@@ -344,8 +346,8 @@ async fn find_table(session: &Session, name: &str) -> Result<Option<(u32, bool)>
         return Ok(None);
     };
     Ok(Some((
-        column(sql.name, &row, 0)?,
-        column(sql.name, &row, 1)?,
+        column(sql.name, &row, "oid")?,
+        column(sql.name, &row, "in_set")?,
     )))
 }
 

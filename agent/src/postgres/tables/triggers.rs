@@ -3,7 +3,7 @@
 use super::Tables;
 use crate::postgres::OWN_SET;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{SqlError, column, sql};
+use crate::postgres::client::session::{SqlError, scalar, sql};
 use pgaa_core::ids::NodeId;
 use std::collections::BTreeSet;
 
@@ -60,7 +60,7 @@ impl Tables {
         let sql = sql!("tables_unprotected");
         let rows = self.pool.pooled(Purpose::Observe).rows(&sql, &[]).await?;
         for row in &rows {
-            let table: u32 = column(sql.name, row, 0)?;
+            let table: u32 = scalar(sql.name, row)?;
             self.pool
                 .pooled(Purpose::Long)
                 .rows(&sql!("table_protect"), &[&table])

@@ -80,15 +80,15 @@ WITH context AS MATERIALIZED (
      CROSS JOIN LATERAL (SELECT coalesce(c.object_key, '{}')) AS k(key)
         ON CONFLICT DO NOTHING
 )
-SELECT pg_catalog.count(*), coalesce(pg_catalog.sum(t.amount) FILTER (WHERE t.concurrent), 0)::int8,
-       (SELECT pg_catalog.count(*) FROM undecided), coalesce(pg_catalog.bool_or(t.entry = 'gap'), false),
-       (SELECT pg_catalog.json_agg(s.suspect)::text FROM taken AS q, pg_catalog.json_array_elements(q.suspects) AS s(suspect)),
-       coalesce(pg_catalog.array_agg(t.suspects::text) FILTER (WHERE t.entry = 'skipped'), '{}'),
+SELECT pg_catalog.count(*) AS entries, coalesce(pg_catalog.sum(t.amount) FILTER (WHERE t.concurrent), 0)::int8 AS conflicts,
+       (SELECT pg_catalog.count(*) FROM undecided) AS undecided, coalesce(pg_catalog.bool_or(t.entry = 'gap'), false) AS had_gap,
+       (SELECT pg_catalog.json_agg(s.suspect)::text FROM taken AS q, pg_catalog.json_array_elements(q.suspects) AS s(suspect)) AS queued_keys,
+       coalesce(pg_catalog.array_agg(t.suspects::text) FILTER (WHERE t.entry = 'skipped'), '{}') AS skipped,
        coalesce(pg_catalog.array_agg(coalesce((pg_catalog.pg_xact_commit_timestamp_origin(t.writer)).roident::int8, 0))
-                    FILTER (WHERE t.entry = 'skipped'), '{}'),
+                    FILTER (WHERE t.entry = 'skipped'), '{}') AS skipped_origins,
        (SELECT pg_catalog.format('changes of %s that can''t be written here: %s, in %s, such as: %s. The rest of their transactions is applied, '
                                  'and these rows are compared on all nodes', pg_catalog.string_agg(DISTINCT coalesce(c.remote_name, 'another node'), ', '),
                                  pg_catalog.count(*), pg_catalog.string_agg(DISTINCT c.quoted, ', '), pg_catalog.left(pg_catalog.min(c.error_message), 300))
-          FROM conflict AS c WHERE c.conflict_type = 'skipped_change' HAVING pg_catalog.count(*) > 0),
-       'these tables could not be truncated here, so their rows were deleted one by one: ' || pg_catalog.string_agg(t.object_name, ', ') FILTER (WHERE t.entry = 'emptied')
+          FROM conflict AS c WHERE c.conflict_type = 'skipped_change' HAVING pg_catalog.count(*) > 0) AS refused,
+       'these tables could not be truncated here, so their rows were deleted one by one: ' || pg_catalog.string_agg(t.object_name, ', ') FILTER (WHERE t.entry = 'emptied') AS emptied
   FROM taken AS t

@@ -15,7 +15,7 @@ WITH met AS MATERIALIZED (
             OR (h.remote_node IN ($3, $4) AND h.remote_node <> coalesce(h.local_tuple_origin, l.node)
                 AND coalesce(h.local_tuple_origin, l.node) IN ($3, $4)))
 )
-(SELECT 'table', s.object, pg_catalog.count(*) FROM met AS s
+(SELECT 'table' AS kind, s.object, pg_catalog.count(*) AS conflicts FROM met AS s
   GROUP BY 2 ORDER BY 3 DESC, 2 LIMIT 10)
 UNION ALL
 (SELECT 'key', s.object || ' ' || s.object_key, pg_catalog.count(*) FROM met AS s

@@ -3,12 +3,12 @@
 -- isn't NULL, between the nodes $3 and $4 where they aren't; a row that isn't here is
 -- this node's, $5 at most. Reads only.
 SELECT h.conflict_id,
-       (extract(epoch FROM h.local_conflict_time) * 1000)::int8,
+       (extract(epoch FROM h.local_conflict_time) * 1000)::int8 AS conflict_ms,
        h.object_schema, h.object_name, h.object_key,
-       coalesce(h.remote_node_name, ''), h.remote_txid::text::int8,
-       (extract(epoch FROM h.remote_commit_time) * 1000)::int8, h.remote_commit_lsn,
+       coalesce(h.remote_node_name, '') AS remote_node, h.remote_txid::text::int8,
+       (extract(epoch FROM h.remote_commit_time) * 1000)::int8 AS remote_commit_ms, h.remote_commit_lsn,
        h.conflict_type, h.conflict_resolution, h.local_tuple_origin_name,
-       (extract(epoch FROM h.local_commit_time) * 1000)::int8,
+       (extract(epoch FROM h.local_commit_time) * 1000)::int8 AS local_commit_ms,
        h.concurrent, h.clock_trusted, h.local_tuple::text, h.remote_tuple::text
   FROM pgaa.conflict_history AS h
  CROSS JOIN pgaa.local AS l

@@ -40,5 +40,5 @@ WITH horizon (before) AS (
 ), expired_incidents AS (
     DELETE FROM pgaa.incident AS i USING incidents AS c WHERE $5::int8 IS NOT NULL AND i.id = c.id
 )
-SELECT (SELECT pg_catalog.count(*) FROM conflicts), (SELECT pg_catalog.count(*) FROM repairs),
-       (SELECT pg_catalog.count(*) FROM incidents)
+SELECT (SELECT pg_catalog.count(*) FROM conflicts) AS conflicts, (SELECT pg_catalog.count(*) FROM repairs) AS repairs,
+       (SELECT pg_catalog.count(*) FROM incidents) AS incidents

@@ -28,7 +28,7 @@ WITH met AS (
      UNION
     SELECT c.oid, c.object, 0, pg_catalog.format('TABLE %s', c.oid::regclass), '@merge(columns)' FROM by_column AS c WHERE c.varying > 1
 )
-SELECT w.object, pg_catalog.format('COMMENT ON %s IS %L', w.target, pg_catalog.concat_ws(' ', d.description, w.mark)), w.attnum > 0
+SELECT w.object, pg_catalog.format('COMMENT ON %s IS %L', w.target, pg_catalog.concat_ws(' ', d.description, w.mark)) AS statement, w.attnum > 0 AS is_counter
   FROM wanted AS w
   LEFT JOIN pg_catalog.pg_description AS d ON d.objoid = w.oid AND d.classoid = 'pg_catalog.pg_class'::regclass AND d.objsubid = w.attnum
  WHERE NOT EXISTS (SELECT FROM pgaa.merge_rule AS r

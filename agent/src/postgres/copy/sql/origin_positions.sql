@@ -9,7 +9,7 @@ WITH commits AS (
       FROM pg_catalog.pg_get_wal_records_info($1, $2) AS r
      WHERE r.resource_manager = 'Transaction' AND r.record_type LIKE 'COMMIT%'
 )
-SELECT DISTINCT ON (o.roname) o.roname, (c.origin)[2]::pg_catalog.pg_lsn
+SELECT DISTINCT ON (o.roname) o.roname, (c.origin)[2]::pg_catalog.pg_lsn AS position
   FROM commits AS c
   JOIN pg_catalog.pg_replication_origin AS o ON o.roident = (c.origin)[1]::oid
  WHERE c.end_lsn <= $2

@@ -6,7 +6,7 @@
 SELECT v.name,
        pg_catalog.format('SET LOCAL ROLE %I; SELECT pg_catalog.set_config(''search_path'', %L, true); '
                          'REFRESH MATERIALIZED VIEW %s',
-           pg_catalog.pg_get_userbyid(v.relowner), coalesce(own.path, '"$user", public'), v.name)
+           pg_catalog.pg_get_userbyid(v.relowner), coalesce(own.path, '"$user", public'), v.name) AS script
   FROM (SELECT c.oid, c.relowner, pg_catalog.format('%I.%I', n.nspname, c.relname) AS name
           FROM pg_catalog.pg_class AS c
           JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace

@@ -1,7 +1,7 @@
 -- What this database has that can't be replicated as well as the rest, with what helps; $1: schemas that are
 -- left out. Reads only.
-SELECT pg_catalog.format('%I.%I: without a key, you have to decide when two nodes change one row at once', n.nspname, c.relname),
-       pg_catalog.format('ALTER TABLE %I.%I ADD PRIMARY KEY (...)', n.nspname, c.relname)
+SELECT pg_catalog.format('%I.%I: without a key, you have to decide when two nodes change one row at once', n.nspname, c.relname) AS problem,
+       pg_catalog.format('ALTER TABLE %I.%I ADD PRIMARY KEY (...)', n.nspname, c.relname) AS remedy
   FROM pg_catalog.pg_class AS c
   JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace
  WHERE c.relkind = 'r' AND c.relpersistence = 'p'

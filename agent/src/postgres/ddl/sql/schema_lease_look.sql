@@ -9,15 +9,15 @@ WITH lock AS MATERIALIZED (
        AND l.mode IN ('RowShareLock', 'RowExclusiveLock')
      GROUP BY l.virtualtransaction
 )
-SELECT EXISTS (SELECT FROM lock AS l WHERE NOT l.uses),
-       EXISTS (SELECT FROM lock AS l WHERE l.uses),
-       (SELECT n.last_value FROM pgaa.schema_lease_uses AS n),
+SELECT EXISTS (SELECT FROM lock AS l WHERE NOT l.uses) AS waiting,
+       EXISTS (SELECT FROM lock AS l WHERE l.uses) AS used,
+       (SELECT n.last_value FROM pgaa.schema_lease_uses AS n) AS uses,
        ARRAY(SELECT m.term FROM pg_catalog.unnest($1::int4[]) AS h(ordinal)
               CROSS JOIN LATERAL (SELECT t.term FROM pgaa.schema_term AS t
-                                   WHERE t.term % 100000 = h.ordinal ORDER BY t.term DESC LIMIT 1) AS m),
+                                   WHERE t.term % 100000 = h.ordinal ORDER BY t.term DESC LIMIT 1) AS m) AS marks,
        own.last_value,
        (SELECT u.last_value - (extract(epoch FROM pg_catalog.clock_timestamp()) * 1000000)::int8
           FROM pgaa.schema_lease_until AS u
          WHERE own.last_value > 0
-           AND NOT EXISTS (SELECT FROM pgaa.schema_term AS t WHERE t.term = own.last_value))
+           AND NOT EXISTS (SELECT FROM pgaa.schema_term AS t WHERE t.term = own.last_value)) AS open_us
   FROM pgaa.schema_lease_term AS own

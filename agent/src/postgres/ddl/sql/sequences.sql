@@ -3,14 +3,14 @@
 SELECT DISTINCT
        c.oid,
        q.seqrelid,
-       pg_catalog.format('%I.%I', n.nspname, c.relname),
-       pg_catalog.format('%I.%I', sn.nspname, sc.relname),
+       pg_catalog.format('%I.%I', n.nspname, c.relname) AS table_name,
+       pg_catalog.format('%I.%I', sn.nspname, sc.relname) AS sequence_name,
        a.attname::text,
        -- The widths of pgaa.width_of(), which may not be there yet.
-       q.seqmin > 0 AND q.seqmax - q.seqmin IN (254, 16777214, 70368744177662),
+       q.seqmin > 0 AND q.seqmax - q.seqmin IN (254, 16777214, 70368744177662) AS ranged,
        q.seqmin,
        q.seqmax,
-       a.atttypid <> 'pg_catalog.int8'::regtype OR q.seqtypid <> 'pg_catalog.int8'::regtype
+       a.atttypid <> 'pg_catalog.int8'::regtype OR q.seqtypid <> 'pg_catalog.int8'::regtype AS narrow
   FROM pg_catalog.pg_index AS x
   JOIN pg_catalog.pg_class AS c ON c.oid = x.indrelid
   JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace

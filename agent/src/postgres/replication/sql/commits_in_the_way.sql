@@ -15,7 +15,7 @@ WITH RECURSIVE held (pid, by_new_slot) AS (
       FROM held AS h
      CROSS JOIN LATERAL pg_catalog.unnest(pg_catalog.pg_blocking_pids(h.pid)) AS b(pid)
 )
-SELECT a.pid, coalesce((extract(epoch FROM a.xact_start) * 1000000)::int8, 0)
+SELECT a.pid, coalesce((extract(epoch FROM a.xact_start) * 1000000)::int8, 0) AS began_us
   FROM pg_catalog.pg_stat_activity AS a
  WHERE a.wait_event = 'SyncRep'
    AND EXISTS (SELECT FROM held AS h JOIN pg_catalog.pg_stat_activity AS b ON b.pid = h.pid AND b.wait_event = 'SyncRep'

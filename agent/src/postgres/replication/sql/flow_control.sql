@@ -3,8 +3,8 @@
 WITH sender AS MATERIALIZED (
     SELECT a.pid, a.application_name FROM pg_catalog.pg_stat_replication AS a WHERE a.application_name = ANY ($2::text[])
 )
-SELECT m.seconds, f.state[1], f.state[2], (SELECT s.application_name FROM sender AS s WHERE s.pid = f.state[3]), f.state[4],
-       pg_catalog.pg_notification_queue_usage()
+SELECT m.seconds, f.state[1] AS commits, f.state[2] AS delay, (SELECT s.application_name FROM sender AS s WHERE s.pid = f.state[3]) AS limiting, f.state[4] AS lag,
+       pg_catalog.pg_notification_queue_usage() AS notification_queue
   FROM pgaa.local AS l
  CROSS JOIN LATERAL (SELECT coalesce($1::int4, CASE WHEN l.controls_flow_by_default THEN $3::int4 ELSE 0 END)) AS m(seconds)
  CROSS JOIN LATERAL pgaa.control_flow(m.seconds, ARRAY(SELECT s.pid FROM sender AS s ORDER BY s.application_name, s.pid)) AS f(state)

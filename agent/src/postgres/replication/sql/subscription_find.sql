@@ -2,8 +2,8 @@
 SELECT s.sub_slot_name::text,
        s.sub_enabled,
        coalesce((SELECT y.sync_status::text FROM pglogical.local_sync_status AS y
-                  WHERE y.sync_subid = s.sub_id AND y.sync_nspname IS NULL), ''),
+                  WHERE y.sync_subid = s.sub_id AND y.sync_nspname IS NULL), '') AS status,
        (SELECT o.roident FROM pg_catalog.pg_replication_origin AS o
-         WHERE o.roname = s.sub_slot_name::text)
+         WHERE o.roname = s.sub_slot_name::text) AS origin
   FROM pglogical.subscription AS s
  WHERE s.sub_name = $1::name

@@ -6,10 +6,10 @@ WITH activity AS MATERIALIZED (
 ), here AS (
     SELECT d.oid FROM pg_catalog.pg_database AS d WHERE d.datname = pg_catalog.current_database()
 )
-SELECT (SELECT a.pid FROM activity AS a WHERE a.backend_type = 'pglogical supervisor'),
+SELECT (SELECT a.pid FROM activity AS a WHERE a.backend_type = 'pglogical supervisor') AS supervisor,
        (SELECT a.pid FROM activity AS a, here
-         WHERE a.backend_type = pg_catalog.format('pglogical manager %s', here.oid)),
+         WHERE a.backend_type = pg_catalog.format('pglogical manager %s', here.oid)) AS manager,
        ARRAY(SELECT s.sub_name::text FROM pglogical.subscription AS s, here
               WHERE s.sub_name = ANY ($1::name[])
                 AND NOT EXISTS (SELECT FROM activity AS a WHERE a.backend_type =
-                        pg_catalog.format('pglogical apply %s:%s', here.oid, s.sub_id)))
+                        pg_catalog.format('pglogical apply %s:%s', here.oid, s.sub_id))) AS missing

@@ -3,7 +3,7 @@
 use super::{RepairAttempt, Repairs, in_order};
 use crate::postgres::client::pool::Pool;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{Session, SqlError, column};
+use crate::postgres::client::session::{Session, SqlError, scalar};
 use crate::postgres::rows::queries::{Queries, WHAT, table_queries, unexpected_result};
 use crate::postgres::rows::versions::version_token;
 use futures_util::future::{try_join_all, try_join3};
@@ -96,7 +96,7 @@ impl Repairs {
             .session
             .rows_prepared(WHAT, &self.statements().await?.conflicting, &[&values, key])
             .await?;
-        rows.iter().map(|row| column(WHAT, row, 0)).collect()
+        rows.iter().map(|row| scalar(WHAT, row)).collect()
     }
 
     /// Returns the token of the row, if there is one.
@@ -106,7 +106,7 @@ impl Repairs {
             .rows_prepared(WHAT, &self.statements().await?.lock, &[key])
             .await?;
         rows.first()
-            .map(|row| version_token(column(WHAT, row, 0)?))
+            .map(|row| version_token(scalar(WHAT, row)?))
             .transpose()
     }
 
@@ -196,7 +196,7 @@ impl<'a> ConflictingRowSearch<'a> {
             .await?;
         let conflicting = conflicting_rows
             .first()
-            .map(|row| column(WHAT, row, 0))
+            .map(|row| scalar(WHAT, row))
             .transpose()?;
         Ok(conflicting.map_or(refused, RepairOutcome::Blocked))
     }

@@ -42,8 +42,8 @@ WITH changes AS MATERIALIZED (
                   c.data, CASE WHEN c.data LIKE 'table pgaa.%' THEN ' old_row[' ELSE ': ' END, 1))
      LIMIT $4
 )
-SELECT (SELECT pg_catalog.count(*) FROM changes),
-       (SELECT pg_catalog.max(t.lsn) FROM commits AS t),
-       coalesce((SELECT pg_catalog.array_agg(g.data) FROM gone AS g), '{}'),
-       coalesce((SELECT pg_catalog.array_agg(g.at_us) FROM gone AS g), '{}'),
-       coalesce((SELECT pg_catalog.array_agg(g.next) FROM gone AS g), '{}')
+SELECT (SELECT pg_catalog.count(*) FROM changes) AS changes,
+       (SELECT pg_catalog.max(t.lsn) FROM commits AS t) AS upto,
+       coalesce((SELECT pg_catalog.array_agg(g.data) FROM gone AS g), '{}') AS lines,
+       coalesce((SELECT pg_catalog.array_agg(g.at_us) FROM gone AS g), '{}') AS times,
+       coalesce((SELECT pg_catalog.array_agg(g.next) FROM gone AS g), '{}') AS next

@@ -120,4 +120,4 @@ SELECT k.conname::text, c.name, p.name,
   LEFT JOIN refers AS r ON r.oid = k.oid AND r.width = parent.width
  WHERE NOT k.referred OR r.names IS NOT NULL
  ORDER BY 1, 2, k.referred
-) AS q
+) AS q(name, child, parent, keys_query, range_query)

@@ -39,11 +39,11 @@
                'WHERE s.earlier < ($1::text[])[4]::int8', chosen.rows, cols.pairs, it.name)
       FROM it, cols, chosen
 )
-SELECT pg_catalog.hashtextextended(coalesce(cols.shape, ''), 0),
-       pg_catalog.pg_relation_size(it.oid) / pg_catalog.current_setting('block_size')::int8,
+SELECT pg_catalog.hashtextextended(coalesce(cols.shape, ''), 0) AS shape,
+       pg_catalog.pg_relation_size(it.oid) / pg_catalog.current_setting('block_size')::int8 AS pages,
        ARRAY(SELECT CASE WHEN it.oid IN (SELECT coded.oid FROM coded) THEN pg_catalog.format(
                              'SELECT pgaa.run_as(%L, NULL, %L, $1::text[], $2::text[], NULL)', it.owner, q.query)
                          ELSE q.query END
-               FROM queries AS q ORDER BY q.place)
+               FROM queries AS q ORDER BY q.place) AS queries
   FROM it, cols
  WHERE pgaa.replicates_in_full(pg_catalog.to_regclass($1)) AND pgaa.key_index(pg_catalog.to_regclass($1)) IS NULL

@@ -8,7 +8,7 @@ WITH parts(source, range, hashes) AS (
             'AND ($2::text[] IS NULL OR (l.object, l.page) <= (($2::text[])[1]::oid, ($2::text[])[2]::int4))',
             'pg_catalog.hash_record_extended(ROW(l.object, l.page, l.data), 0), pg_catalog.hash_record_extended(ROW(l.object, l.page, l.data), 1)')
 )
-SELECT 0::int8, false,
+SELECT 0::int8 AS shape, false AS of_users,
        ARRAY[pg_catalog.format('SELECT pg_catalog.count(*), coalesce(pg_catalog.bit_xor(x.a), 0), coalesce(pg_catalog.bit_xor(x.b), 0) '
                                'FROM (SELECT %s FROM %s AND %s) AS x(a, b)', p.hashes, p.source, p.range),
              pg_catalog.format('SELECT ARRAY[pg_catalog.concat(l.object), pg_catalog.concat(l.page)] FROM %s AND %s ORDER BY l.object, l.page '
@@ -18,7 +18,7 @@ SELECT 0::int8, false,
              pg_catalog.format('SELECT r.* FROM pg_catalog.generate_series(1, pg_catalog.cardinality($1::text[]), 2) AS w(i), LATERAL ('
                                'SELECT ARRAY[pg_catalog.concat(l.object), pg_catalog.concat(l.page)], %s FROM %s '
                                'AND (l.object, l.page) = (($1::text[])[w.i]::oid, ($1::text[])[w.i + 1]::int4) OFFSET 0) AS r', p.hashes, p.source),
-             '', '', '', '', '', ''],
-       ARRAY['', NULL, '', NULL], '{loid,pageno}'::text[], '{data,loid,pageno}'::text[], false
+             '', '', '', '', '', ''] AS reading_queries,
+       ARRAY['', NULL, '', NULL] AS repairing_queries, '{loid,pageno}'::text[] AS key_names, '{data,loid,pageno}'::text[] AS columns, false AS deferrable
   FROM parts AS p
  WHERE $1::text = 'pg_catalog.pg_largeobject'

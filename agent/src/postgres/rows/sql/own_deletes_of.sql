@@ -35,9 +35,9 @@ WITH refused AS MATERIALIZED (
            AS r(deleted_at, skipped_at)
      CROSS JOIN asked AS a
 )
-SELECT f.place, (extract(epoch FROM pg_catalog.max(f.deleted_at) FILTER (WHERE NOT f.dropped)) * 1000000)::int8,
-       pg_catalog.bool_or(f.ordered_at IS NOT NULL),
-       (extract(epoch FROM pg_catalog.max(f.skipped_at)) * 1000000)::int8,
-       (extract(epoch FROM pg_catalog.max(f.deleted_at) FILTER (WHERE f.dropped)) * 1000000)::int8
+SELECT f.place, (extract(epoch FROM pg_catalog.max(f.deleted_at) FILTER (WHERE NOT f.dropped)) * 1000000)::int8 AS at_us,
+       pg_catalog.bool_or(f.ordered_at IS NOT NULL) AS ordered,
+       (extract(epoch FROM pg_catalog.max(f.skipped_at)) * 1000000)::int8 AS skipped_us,
+       (extract(epoch FROM pg_catalog.max(f.deleted_at) FILTER (WHERE f.dropped)) * 1000000)::int8 AS dropped_us
   FROM found AS f
  GROUP BY f.place

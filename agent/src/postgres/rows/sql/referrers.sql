@@ -63,11 +63,11 @@ SELECT k.conname::text, k.child,
        CASE WHEN k.coded THEN pg_catalog.format(
                 'SELECT r[1]::int8 FROM pgaa.run_as(%L, NULL, %L, $1::text[], NULL, NULL) AS r', k.owner,
                 pg_catalog.format('SELECT ARRAY[r.rows::text] FROM (%s) AS r(rows)', w.query))
-            ELSE w.query END,
+            ELSE w.query END AS count_query,
        CASE WHEN k.confdeltype IN ('c', 'n', 'd')
             THEN pg_catalog.format('DELETE FROM %s WHERE %s', it.name, pk.told)
             ELSE pg_catalog.format('UPDATE %s SET %s%s', k.child, k.sets,
-                     CASE WHEN k.by_key THEN ' WHERE ' || k.told END) END
+                     CASE WHEN k.by_key THEN ' WHERE ' || k.told END) END AS remedy
   FROM keys AS k
  CROSS JOIN it
  CROSS JOIN pk

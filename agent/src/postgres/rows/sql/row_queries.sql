@@ -58,13 +58,13 @@
      UNION ALL
     SELECT 'pgaa_t.ctid', 'pg_catalog.concat(pgaa_t.ctid)', NULL, '($1::text[])[1 + pgaa_w.i]::tid', 1 FROM it WHERE it.key IS NULL
 )
-SELECT pg_catalog.concat(cols.structure, ' | ', pk.texts), it.owner,
+SELECT pg_catalog.concat(cols.structure, ' | ', pk.texts) AS structure, it.owner,
        CASE WHEN it.coded THEN pg_catalog.format(
                 'SELECT r[1]::text[], r[2], r[3], r[4], r[5] '
                 'FROM pgaa.run_as(%L, NULL, %L, $1::text[], NULL, NULL) AS r', it.owner,
                 pg_catalog.format('SELECT ARRAY[r.a::text, r.b, r.c, r.d, r.e] FROM (%s) AS r(a, b, c, d, e)',
                     f.fetch))
-            ELSE f.fetch END,
+            ELSE f.fetch END AS fetch_query,
        pg_catalog.format('INSERT INTO %s AS pgaa_t (%s) OVERRIDING SYSTEM VALUE SELECT %s FROM ('
            'SELECT r.v FROM pg_catalog.unnest($1::text[]) AS w CROSS JOIN LATERAL '
            'pg_catalog.json_to_record(pg_catalog.json_build_object(''v'', w)) AS r(v %s) OFFSET 0'
@@ -73,17 +73,17 @@ SELECT pg_catalog.concat(cols.structure, ' | ', pk.texts), it.owner,
            it.name, cols.written, cols.vals, it.name,
            CASE WHEN (it.ruled OR it.defers) AND it.key IS NULL THEN ''
                 WHEN it.ruled OR it.defers THEN pg_catalog.format('WHERE (%s) NOT IN (SELECT %s FROM ONLY %s AS pgaa_t)', pk.meant, pk.list, it.name)
-                ELSE 'ON CONFLICT DO NOTHING' END, pk.texts),
+                ELSE 'ON CONFLICT DO NOTHING' END, pk.texts) AS insert_query,
        CASE WHEN cols.assigned IS NOT NULL AND it.key IS NOT NULL THEN
            pg_catalog.format('UPDATE ONLY %s AS pgaa_t SET %s FROM (SELECT r.v, u.seen '
                'FROM ROWS FROM (pg_catalog.unnest($1::text[]), pg_catalog.unnest($2::text[])) '
                'AS u(w, seen) CROSS JOIN LATERAL '
                'pg_catalog.json_to_record(pg_catalog.json_build_object(''v'', u.w)) AS r(v %s) OFFSET 0'
                ') AS pgaa_r WHERE (%s) = (%s) AND pgaa_t.xmin::text = pgaa_r.seen RETURNING ARRAY[%s]',
-               it.name, cols.assigned, it.name, pk.list, pk.meant, pk.texts) END,
+               it.name, cols.assigned, it.name, pk.list, pk.meant, pk.texts) END AS update_query,
        CASE WHEN it.key IS NOT NULL THEN NULL
             WHEN it.coded THEN pg_catalog.format('SELECT pgaa.run_as(%L, NULL, %L, NULL, NULL, NULL)', it.owner, f.hashes)
-            ELSE f.hashes END
+            ELSE f.hashes END AS hashes_query
   FROM it
  CROSS JOIN cols
  CROSS JOIN pk

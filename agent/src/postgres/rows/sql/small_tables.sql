@@ -2,12 +2,12 @@
 -- can be read without running code of users. Columns: the name, a number that is equal where columns and key are, and
 -- a query for the number of rows and two hashes of them all. Hashes are added, because a table without a key may have
 -- equal rows. Follows columns.sql. Reads only.
-SELECT t.name, pg_catalog.hashtextextended(coalesce(cols.shape, ''), 0),
+SELECT t.name, pg_catalog.hashtextextended(coalesce(cols.shape, ''), 0) AS shape,
        pg_catalog.format('SELECT pg_catalog.count(*), '
            'pg_catalog.hashtextextended(pg_catalog.concat(pg_catalog.sum(pg_catalog.hashtextextended(x.r, 0))), 0), '
            'pg_catalog.hashtextextended(pg_catalog.concat(pg_catalog.sum(pg_catalog.hashtextextended(x.r, 1))), 0) '
            'FROM (SELECT pg_catalog.concat(ROW(%s)) COLLATE "C" AS r FROM ONLY %s AS t WHERE %s OFFSET 0) AS x',
-           cols.list, c.name, (SELECT d.condition FROM dumped AS d WHERE d.oid = c.oid))
+           cols.list, c.name, (SELECT d.condition FROM dumped AS d WHERE d.oid = c.oid)) AS digest_query
   FROM pg_catalog.unnest($1::text[]) AS t(name)
  CROSS JOIN LATERAL (
        SELECT c.oid, pg_catalog.format('%I.%I', n.nspname, c.relname) AS name,

@@ -445,14 +445,14 @@ WITH spaces AS (
      WHERE p.name IS NOT NULL
 )
 SELECT s.kind, s.name,
-       pg_catalog.hashtextextended(s.definition, 0), pg_catalog.hashtextextended(s.definition, 1),
+       pg_catalog.hashtextextended(s.definition, 0) AS first_hash, pg_catalog.hashtextextended(s.definition, 1) AS second_hash,
        -- A domain's typdefault depends on the search path of its creator. The hashes keep it, as those of older agents do.
        CASE WHEN $3::text[] IS NOT NULL THEN pg_catalog.left(coalesce((
                 SELECT pg_catalog.replace(s.definition, 'DEFAULT ' || y.typdefault,
                                           'DEFAULT ' || pg_catalog.pg_get_expr(y.typdefaultbin, 0))
-                  FROM types AS y WHERE s.kind = 'type' AND y.name = s.name), s.definition), $8::int4) END,
+                  FROM types AS y WHERE s.kind = 'type' AND y.name = s.name), s.definition), $8::int4) END AS text,
        CASE WHEN $3::text[] IS NOT NULL
-            THEN coalesce(pg_catalog.array_remove(s.within, NULL), '{}') END
+            THEN coalesce(pg_catalog.array_remove(s.within, NULL), '{}') END AS within
   FROM short AS s
  WHERE ($3::text[] IS NULL OR (s.kind, s.name) IN (
            SELECT a.kind, a.name FROM ROWS FROM (pg_catalog.unnest($3::text[]),

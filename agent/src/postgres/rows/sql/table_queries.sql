@@ -384,8 +384,8 @@
            p.name, p.names, p.listed, p.due, p.texts, p.shown) END
       FROM parts AS p
 )
-SELECT pg_catalog.hashtextextended(p.shape || ' | ' || p.key, 0), p.of_users,
-       ARRAY(SELECT f.query FROM finished AS f WHERE f.kind = 'reading' ORDER BY f.place),
-       ARRAY(SELECT f.query FROM finished AS f WHERE f.kind = 'repairing' ORDER BY f.place),
+SELECT pg_catalog.hashtextextended(p.shape || ' | ' || p.key, 0) AS shape, p.of_users,
+       ARRAY(SELECT f.query FROM finished AS f WHERE f.kind = 'reading' ORDER BY f.place) AS reading_queries,
+       ARRAY(SELECT f.query FROM finished AS f WHERE f.kind = 'repairing' ORDER BY f.place) AS repairing_queries,
        p.key_names, p.columns, p.deferrable
   FROM parts AS p

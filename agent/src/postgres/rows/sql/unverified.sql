@@ -4,7 +4,7 @@ WITH dropped AS (
     DELETE FROM pgaa.unverified_table AS u
      WHERE NOT EXISTS (SELECT FROM pg_catalog.pg_class AS c WHERE c.oid = u.relation AND c.relpersistence = 'p' AND c.relkind = 'r')
 )
-SELECT pg_catalog.format('%I.%I', n.nspname, c.relname), u.state, u.queued_at
+SELECT pg_catalog.format('%I.%I', n.nspname, c.relname) AS name, u.state, u.queued_at
   FROM pgaa.unverified_table AS u
   JOIN pg_catalog.pg_class AS c ON c.oid = u.relation AND c.relkind = 'r'
   JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace

@@ -1,8 +1,8 @@
 -- Triggers that fire for replicated rows as well (ENABLE ALWAYS or REPLICA), as "name ON
 -- schema.table", and the statement that ends that. What they write to a replicated table each node
 -- writes by itself. $1 has the schemas that the operator has excluded. Reads only.
-SELECT pg_catalog.format('%I ON %I.%I', g.tgname, n.nspname, c.relname),
-       pg_catalog.format('ALTER TABLE %I.%I ENABLE TRIGGER %I', n.nspname, c.relname, g.tgname)
+SELECT pg_catalog.format('%I ON %I.%I', g.tgname, n.nspname, c.relname) AS name,
+       pg_catalog.format('ALTER TABLE %I.%I ENABLE TRIGGER %I', n.nspname, c.relname, g.tgname) AS command
   FROM pg_catalog.pg_trigger AS g
   JOIN pg_catalog.pg_class AS c ON c.oid = g.tgrelid
   JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace

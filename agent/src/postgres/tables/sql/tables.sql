@@ -4,14 +4,14 @@
 -- their configuration tables), and partitioned parents, which hold no rows (their partitions are listed). Then: can its updates and deletes be sent, and can it
 -- be replicated at all? Is it an extension's? $2: do all members have the server module? Reads only.
 SELECT c.oid,
-       pg_catalog.format('%I.%I', n.nspname, c.relname),
+       pg_catalog.format('%I.%I', n.nspname, c.relname) AS name,
        ('x' || pg_catalog.encode(pg_catalog.substring(pg_catalog.sha256(pg_catalog.convert_to(
            coalesce(cols.described, '') || E'\x1d' || coalesce(pk.columns, '')
                || E'\x1d' || c.relreplident::text,
-           'UTF8')), 1, 8), 'hex'))::bit(64)::int8,
-       pk.columns IS NOT NULL AND c.relreplident IN ('d', 'i') OR sent.by_trigger,
-       c.relpersistence = 'p' AND (c.relreplident IN ('d', 'i') OR $2::boolean),
-       x.oid IS NOT NULL
+           'UTF8')), 1, 8), 'hex'))::bit(64)::int8 AS structure,
+       pk.columns IS NOT NULL AND c.relreplident IN ('d', 'i') OR sent.by_trigger AS sends_changes,
+       c.relpersistence = 'p' AND (c.relreplident IN ('d', 'i') OR $2::boolean) AS replicable,
+       x.oid IS NOT NULL AS of_extension
   FROM pg_catalog.pg_class AS c
   JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace
   LEFT JOIN pg_catalog.pg_depend AS e ON e.classid = 'pg_catalog.pg_class'::regclass AND e.objid = c.oid AND e.deptype = 'e'

@@ -4,8 +4,8 @@
 -- values for each node: nobody misses anything there. Large objects have no names, and are counted up
 -- to 1,001: there may be millions. $2: do all members have the server module? $3: one that sends large objects and extensions'
 -- tables? Earlier agents can't read the kinds that depend on it. Reads only.
-SELECT found.kind, pg_catalog.count(*),
-       (pg_catalog.array_agg(found.name ORDER BY found.name))[1:20]
+SELECT found.kind, pg_catalog.count(*) AS count,
+       (pg_catalog.array_agg(found.name ORDER BY found.name))[1:20] AS names
   FROM (SELECT CASE
                  WHEN x.oid IS NOT NULL AND (c.relkind <> 'r' OR NOT $3::boolean) THEN NULL
                  WHEN x.oid IS NOT NULL AND (c.oid = ANY (x.extconfig)) IS NOT TRUE THEN 'extension_table'
