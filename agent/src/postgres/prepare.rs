@@ -54,7 +54,6 @@ impl Setup {
             column(sql.name, &row, "epoch")?,
         );
         session.rows(&sql!("server_adopt"), &[&false]).await?;
-        self.pool.give_back(session);
         self.pool.note_change();
         if holder != node.0 {
             return Err(SqlError::Unexpected {
@@ -121,7 +120,6 @@ impl Setup {
             .rows(&sql!(shared "own_tables_into_set"), &[&OWN_SET])
             .await?;
         session.commit().await?;
-        self.pool.give_back(session);
         self.pool.note_change();
         scalar(sql.name, &row)
     }

@@ -83,7 +83,6 @@ impl Archive {
         let before = column(sql.name, &session.row(&sql, &[]).await?, "at_ms")?;
         let row = session.row(where_it_lies, &[]).await?;
         let segment = scalar(where_it_lies.name, &row)?;
-        self.pool.give_back(session);
         Ok((Wall(before), segment))
     }
 

@@ -6,6 +6,8 @@ use crate::config::Settings;
 use parking_lot::Mutex;
 use pgaa_core::policy::ConflictResolution;
 use pgaa_core::time::Mono;
+use std::ops::Deref;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio_postgres::Row;
@@ -32,13 +34,13 @@ pub(in crate::postgres) struct Pool {
     /// The newest migration that this agent knows.
     known_format: u32,
     is_changed: AtomicBool,
-    idle: Mutex<IdleSessions>,
+    idle: Arc<Mutex<IdleSessions>>,
 }
 
 #[derive(Default)]
 struct IdleSessions {
     /// Each with whether it was used since then.
-    sessions: Vec<(bool, Session)>,
+    sessions: Vec<(bool, Arc<Session>)>,
     since: Mono,
 }
 
@@ -65,7 +67,7 @@ impl Pool {
             migrated: AtomicBool::new(false),
             known_format,
             is_changed: AtomicBool::new(false),
-            idle: Mutex::default(),
+            idle: Arc::default(),
         }
     }
 
@@ -83,9 +85,11 @@ impl Pool {
         Pooled(self, purpose)
     }
 
-    /// A session in the mesh's database: one that lies idle, or a new one. Whoever is done with
-    /// it gives it back; after an error it is dropped, and with it what was half done.
-    pub(in crate::postgres) async fn take(&self, purpose: Purpose) -> Result<Session, SqlError> {
+    /// Takes an idle session, or opens one. Work that changes a session's settings needs [`Pool::open`] instead.
+    pub(in crate::postgres) async fn take(
+        &self,
+        purpose: Purpose,
+    ) -> Result<PooledSession, SqlError> {
         let found = {
             let mut idle = self.idle.lock();
             idle.sessions.retain(|(_, session)| !session.is_closed());
@@ -96,31 +100,23 @@ impl Pool {
                 .rposition(|(_, it)| it.purpose() == purpose);
             index.map(|index| idle.sessions.remove(index).1)
         };
-        match found {
-            Some(session) => Ok(session),
-            None => self.open(purpose).await,
-        }
+        let session = match found {
+            Some(session) => session,
+            None => Arc::new(self.open(purpose).await?),
+        };
+        Ok(PooledSession {
+            session,
+            idle: Arc::clone(&self.idle),
+        })
     }
 
-    /// A session of one's own.
+    /// Opens a session that never enters the pool.
     pub(in crate::postgres) async fn open(&self, purpose: Purpose) -> Result<Session, SqlError> {
         let session = Session::open(&self.address, &self.database, purpose).await?;
         if !self.migrated.load(Ordering::Relaxed) {
             supported_format(&session, self.known_format).await?;
         }
         Ok(session)
-    }
-
-    pub(in crate::postgres) fn give_back(&self, session: Session) {
-        let (purpose, sessions) = (session.purpose(), &mut self.idle.lock().sessions);
-        if sessions
-            .iter()
-            .filter(|(_, it)| it.purpose() == purpose)
-            .count()
-            < SPARE_MAX
-        {
-            sessions.push((true, session));
-        }
     }
 
     /// Closes sessions that were not used for a while.
@@ -130,6 +126,33 @@ impl Pool {
             idle.since = now;
             idle.sessions
                 .retain_mut(|(was_used, _)| std::mem::take(was_used));
+        }
+    }
+}
+
+/// A session that returns to the pool when it is dropped, if it [is reusable](Session::is_reusable). Otherwise it closes,
+/// which rolls back whatever it has left unfinished.
+pub(in crate::postgres) struct PooledSession {
+    session: Arc<Session>,
+    idle: Arc<Mutex<IdleSessions>>,
+}
+
+impl Deref for PooledSession {
+    type Target = Session;
+
+    fn deref(&self) -> &Session {
+        &self.session
+    }
+}
+
+impl Drop for PooledSession {
+    fn drop(&mut self) {
+        let sessions = &mut self.idle.lock().sessions;
+        let spares = sessions
+            .iter()
+            .filter(|(_, it)| it.purpose() == self.purpose());
+        if self.is_reusable() && spares.count() < SPARE_MAX {
+            sessions.push((true, Arc::clone(&self.session)));
         }
     }
 }
@@ -151,16 +174,13 @@ pub(in crate::postgres) async fn supported_format(
     }
 }
 
-/// Runs one statement as [`Session`] does. The session returns to the pool unless the statement fails.
+/// Runs one statement in a [`PooledSession`].
 pub(in crate::postgres) struct Pooled<'a>(&'a Pool, Purpose);
 
 macro_rules! delegate {
     ($($method:ident($($name:ident: $type:ty),*) -> $result:ty;)*) => {$(
         pub(in crate::postgres) async fn $method(self, $($name: $type),*) -> Result<$result, SqlError> {
-            let session = self.0.take(self.1).await?;
-            let result = session.$method($($name),*).await?;
-            self.0.give_back(session);
-            Ok(result)
+            self.0.take(self.1).await?.$method($($name),*).await
         }
     )*};
 }

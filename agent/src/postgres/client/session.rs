@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use std::any::Any;
 use std::collections::HashMap;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 use thiserror::Error;
 use tokio::sync::{oneshot, watch};
@@ -234,6 +234,9 @@ pub(in crate::postgres) struct Session {
     purpose: Purpose,
     /// Within [`Session::with_long_timeout`].
     is_patient: AtomicBool,
+    /// The number of statements that are running, have failed or were cancelled, plus the calls of [`Session::mark_dirty`].
+    unfinished: AtomicUsize,
+    is_in_transaction: AtomicBool,
     statements: Mutex<HashMap<&'static str, Statement>>,
     /// For whoever uses the session next.
     pub(in crate::postgres) cache: tokio::sync::Mutex<Option<Box<dyn Any + Send>>>,
@@ -322,6 +325,8 @@ impl Session {
             client,
             purpose,
             is_patient: AtomicBool::new(false),
+            unfinished: AtomicUsize::new(0),
+            is_in_transaction: AtomicBool::new(false),
             statements,
             cache: tokio::sync::Mutex::default(),
             _in_use: in_use,
@@ -337,6 +342,23 @@ impl Session {
     /// Has the connection ended?
     pub(in crate::postgres) fn is_closed(&self) -> bool {
         self.client.is_closed()
+    }
+
+    /// Have all its statements succeeded, and left neither a transaction nor changed settings?
+    pub(in crate::postgres) fn is_reusable(&self) -> bool {
+        self.unfinished.load(Ordering::Relaxed) == 0
+            && !self.is_in_transaction.load(Ordering::Relaxed)
+            && !self.is_patient.load(Ordering::Relaxed)
+    }
+
+    /// Keeps the session out of the pool until [`Session::mark_clean`].
+    pub(in crate::postgres) fn mark_dirty(&self) {
+        self.unfinished.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Declares that the caller has handled all errors, and has reset what it changed. No statement may be running.
+    pub(in crate::postgres) fn mark_clean(&self) {
+        self.unfinished.store(0, Ordering::Relaxed);
     }
 
     /// Returns when the connection has ended.
@@ -371,10 +393,13 @@ impl Session {
             false => self.purpose,
         };
         let after = purpose.client_timeout();
-        match tokio::time::timeout(after, work).await {
-            Ok(done) => done.map_err(|source| SqlError::from_driver(what, after, source)),
-            Err(_) => Err(SqlError::TimedOut { what, after }),
-        }
+        self.mark_dirty();
+        let result = tokio::time::timeout(after, work)
+            .await
+            .map_err(|_| SqlError::TimedOut { what, after })?
+            .map_err(|source| SqlError::from_driver(what, after, source))?;
+        self.unfinished.fetch_sub(1, Ordering::Relaxed);
+        Ok(result)
     }
 
     async fn prepared(&self, sql: &Sql) -> Result<Statement, tokio_postgres::Error> {
@@ -518,13 +543,26 @@ impl Session {
 
     /// Opens a transaction. It ends by [`Session::commit`], or with the session.
     pub(in crate::postgres) async fn begin(&self) -> Result<(), SqlError> {
+        self.is_in_transaction.store(true, Ordering::Relaxed);
         self.script("begin", "BEGIN ISOLATION LEVEL READ COMMITTED")
             .await
     }
 
-    /// Commits.
+    /// Opens a transaction whose statements share one snapshot.
+    pub(in crate::postgres) async fn begin_repeatable_read(&self) -> Result<(), SqlError> {
+        self.is_in_transaction.store(true, Ordering::Relaxed);
+        self.script("begin", "BEGIN ISOLATION LEVEL REPEATABLE READ")
+            .await
+    }
+
     pub(in crate::postgres) async fn commit(&self) -> Result<(), SqlError> {
+        self.is_in_transaction.store(false, Ordering::Relaxed);
         self.script("commit", "COMMIT").await
+    }
+
+    pub(in crate::postgres) async fn rollback(&self) -> Result<(), SqlError> {
+        self.is_in_transaction.store(false, Ordering::Relaxed);
+        self.script("rollback", "ROLLBACK").await
     }
 }
 

@@ -95,7 +95,6 @@ impl Conflicts {
         let until = until.map(|until| until.0);
         let values: Params<'_> = &[&one.0, &other.0, &from.0, &until];
         let row = session.row(&sql, values).await?;
-        self.pool.give_back(session);
         Ok(scalar::<i64>(sql.name, &row)?.unsigned_abs())
     }
 
@@ -149,7 +148,6 @@ impl Conflicts {
         let singles = session
             .rows(&single, &[&since, table, &one, &other, &limit])
             .await?;
-        self.pool.give_back(session);
         let warm = |row: &Row| {
             let hot = HotSpot {
                 name: column(hot.name, row, "object")?,

@@ -132,7 +132,6 @@ impl Conflicts {
             queue::enqueue_all_tables(&session, QueueReason::Conflict).await?;
         }
         session.commit().await?;
-        self.pool.give_back(session);
         Ok(InboxBatch {
             is_full: count("entries")? == BATCH,
             conflicts: count("conflicts")?.unsigned_abs(),

@@ -57,7 +57,6 @@ impl Copier {
             collation_recorded: column(sql.name, &row, "collation_recorded")?,
             untrusted_code: self.ddl.untrusted_code(&session).await?,
         };
-        self.pool.give_back(session);
         Ok(facts)
     }
 
@@ -93,7 +92,6 @@ impl Copier {
             }
             Some(_) | None => None,
         };
-        self.pool.give_back(session);
         Ok(position)
     }
 
@@ -269,7 +267,6 @@ impl Copier {
                 .await?;
         }
         session.commit().await?;
-        self.pool.give_back(session);
         Ok(())
     }
 
@@ -331,7 +328,6 @@ impl Copier {
         session
             .rows(&sql!(shared "slot_drop"), &[&DELETES_SLOT])
             .await?;
-        self.pool.give_back(session);
         self.pool.note_change();
         scalar(sql.name, &renewed).map(DataEpoch)
     }
@@ -340,7 +336,6 @@ impl Copier {
     pub async fn analyze(&self) -> Result<(), SqlError> {
         let session = self.pool.take(Purpose::Copy).await?;
         session.execute_generated(&sql!("analyze_ddl"), &[]).await?;
-        self.pool.give_back(session);
         Ok(())
     }
 
@@ -376,7 +371,6 @@ impl Copier {
         let public = sql!("public_schema");
         session.script(public.name, public.text).await?;
         session.commit().await?;
-        self.pool.give_back(session);
         Ok(())
     }
 }

@@ -131,7 +131,6 @@ impl Copier {
             hold_number(&session, column(free.name, &row, "roident")?).await?;
         }
         session.commit().await?;
-        self.pool.give_back(session);
         Ok(())
     }
 
@@ -162,7 +161,6 @@ impl Copier {
             .rows(&sql!("step_note"), &[&snapshot, &step])
             .await?;
         session.commit().await?;
-        self.pool.give_back(session);
         Ok(())
     }
 

@@ -39,7 +39,6 @@ impl Ddl {
         session
             .execute_generated(&sql!("code_guard_drop_ddl"), &[])
             .await?;
-        self.pool.give_back(session);
         Ok(())
     }
 

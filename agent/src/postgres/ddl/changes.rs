@@ -66,7 +66,6 @@ impl Ddl {
                 help.to_owned(),
             ));
         }
-        self.pool.give_back(session);
         Ok(found)
     }
 
@@ -81,7 +80,6 @@ impl Ddl {
         session
             .rows(&sql!("server_publish"), &[&name, &members])
             .await?;
-        self.pool.give_back(session);
         Ok(())
     }
 
@@ -106,7 +104,6 @@ impl Ddl {
         let whole = |table: &String| QueuedKey::whole_table(table, QueueReason::Schema);
         queue::enqueue_keys(&session, &tables.iter().map(whole).collect::<Vec<_>>()).await?;
         session.commit().await?;
-        self.pool.give_back(session);
         Ok(())
     }
 
@@ -123,7 +120,6 @@ impl Ddl {
             ));
             newest = newest.max(column(sql.name, row, "newest")?);
         }
-        self.pool.give_back(session);
         Ok((tables, newest))
     }
 

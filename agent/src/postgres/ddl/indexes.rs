@@ -53,7 +53,6 @@ impl Ddl {
         }
         let problems = sql!("index_problems");
         let rows = session.rows(&problems, &[]).await?;
-        self.pool.give_back(session);
         rows.iter().map(|row| scalar(problems.name, row)).collect()
     }
 
@@ -61,7 +60,6 @@ impl Ddl {
     pub async fn drop_abandoned_indexes(&self) -> Result<Vec<String>, SqlError> {
         let session = self.pool.take(Purpose::Long).await?;
         let dropped = drop_invalid(&session, &sql!("index_abandoned"), &[]).await?;
-        self.pool.give_back(session);
         Ok(dropped.into_iter().flatten().collect())
     }
 

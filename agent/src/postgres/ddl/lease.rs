@@ -71,7 +71,6 @@ impl Ddl {
             last: term_from_sql(column(sql.name, &row, "last_value")?),
             open_us: column(sql.name, &row, "open_us")?,
         };
-        self.pool.give_back(session);
         Ok(observation)
     }
 
@@ -107,7 +106,6 @@ impl Ddl {
         let values: crate::postgres::client::session::Params<'_> = &[&term_to_sql(lease), &node.0];
         session.rows(&sql!("schema_lease_end"), values).await?;
         session.commit().await?;
-        self.pool.give_back(session);
         Ok(true)
     }
 
@@ -142,7 +140,6 @@ impl Ddl {
                 .rows(&sql!(shared "own_tables_into_set"), &[&OWN_SET])
                 .await?;
         }
-        self.pool.give_back(session);
         Ok(())
     }
 

@@ -53,7 +53,6 @@ impl Ddl {
             };
             greatest = greatest.max(Some(order));
         }
-        self.pool.give_back(session);
         Ok(greatest)
     }
 

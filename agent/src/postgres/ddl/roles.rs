@@ -45,7 +45,6 @@ impl Ddl {
             session.commit().await?;
         }
         session.rows(&carry, &[]).await?;
-        self.pool.give_back(session);
         Ok(())
     }
 

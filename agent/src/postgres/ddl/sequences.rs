@@ -190,7 +190,6 @@ impl Ddl {
                 ranged: feeding.ranged,
             });
         }
-        self.pool.give_back(session);
         self.pool.note_change();
         Ok(fixes)
     }
@@ -209,7 +208,6 @@ impl Ddl {
         session.rows(&sql!("schema_lease_need"), &[]).await?;
         let row = session.row(&sql, &[&sequence, &ordinals()]).await?;
         session.commit().await?;
-        self.pool.give_back(session);
         self.pool.note_change();
         scalar(sql.name, &row)
     }

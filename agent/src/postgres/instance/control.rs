@@ -77,7 +77,6 @@ impl Instance {
         }
         let session = self.pool.take(Purpose::Observe).await?;
         let rows = setting_rows(&session).await?;
-        self.pool.give_back(session);
         Ok(rows)
     }
 

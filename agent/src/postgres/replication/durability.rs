@@ -51,7 +51,6 @@ impl Replication {
             confirmed: confirmed_positions(&session).await?,
             resync_obstacle: resync_obstacle(&session, senders_only).await?,
         };
-        self.pool.give_back(session);
         Ok(waits)
     }
 

@@ -103,7 +103,6 @@ impl Replication {
             .rows(&sql!(shared "own_tables_into_set"), &[&OWN_SET])
             .await?;
         session.commit().await?;
-        self.pool.give_back(session);
         Ok(())
     }
 
@@ -150,7 +149,6 @@ impl Replication {
                 existed: false,
             }
         };
-        self.pool.give_back(session);
         Ok(slot)
     }
 
@@ -201,7 +199,6 @@ impl Replication {
             None => create_subscription(&session, name, provider, dsn, forward).await?,
         };
         session.commit().await?;
-        self.pool.give_back(session);
         Ok(subscription)
     }
 
@@ -231,7 +228,6 @@ impl Replication {
             .row(&sql!(shared "subscription_enable"), &[&name])
             .await?;
         session.commit().await?;
-        self.pool.give_back(session);
         Ok(())
     }
 
@@ -272,7 +268,6 @@ impl Replication {
             session.row(&sql, &[name]).await?;
         }
         session.commit().await?;
-        self.pool.give_back(session);
         Ok(())
     }
 
@@ -281,7 +276,6 @@ impl Replication {
     pub async fn wake_workers(&self, names: &[&str]) -> Result<Vec<String>, SqlError> {
         let session = self.pool.take(Purpose::Change).await?;
         let missing = wake_manager(&session, names).await?;
-        self.pool.give_back(session);
         Ok(missing)
     }
 
@@ -303,7 +297,6 @@ impl Replication {
             tokio::time::sleep(WAKE_EVERY).await;
             waited += WAKE_EVERY;
         };
-        self.pool.give_back(session);
         Ok(missing)
     }
 
@@ -326,7 +319,6 @@ impl Replication {
             None => None,
         };
         session.commit().await?;
-        self.pool.give_back(session);
         Ok(origin)
     }
 
@@ -356,7 +348,6 @@ impl Replication {
                 .await?;
         }
         session.commit().await?;
-        self.pool.give_back(session);
         Ok(())
     }
 }

@@ -55,7 +55,6 @@ impl Replication {
         session
             .execute_generated(&sql!("heartbeat_compact_ddl"), &[])
             .await?;
-        self.pool.give_back(session);
         Ok(())
     }
 }

@@ -76,7 +76,6 @@ impl Replication {
     ) -> Result<BTreeMap<String, Lsn>, SqlError> {
         let session = self.pool.take(Purpose::Lease).await?;
         let rows = read_receivers(&session, false).await?.into_values();
-        self.pool.give_back(session);
         let counted = rows.filter(|it| !it.is_refused && (even_stopped || it.has_worker));
         Ok(counted.map(|it| (it.provider, Lsn(it.received))).collect())
     }

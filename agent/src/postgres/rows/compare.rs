@@ -48,7 +48,6 @@ impl Rows {
     pub async fn shape(&self, table: &str) -> Result<ComparedTable, SqlError> {
         let session = self.pool.take(Purpose::Compare).await?;
         let queries = table_queries(&session, table).await?;
-        self.pool.give_back(session);
         Ok(queries.shape)
     }
 
@@ -67,7 +66,6 @@ impl Rows {
         let row = rows
             .first()
             .ok_or_else(|| unexpected_result("no row".to_owned()))?;
-        self.pool.give_back(session);
         Ok((queries.shape, read_digest(row)?))
     }
 
@@ -90,7 +88,6 @@ impl Rows {
             )
             .await?;
         let bound = rows.first().map(|row| scalar(what, row)).transpose()?;
-        self.pool.give_back(session);
         Ok(bound)
     }
 
@@ -117,7 +114,6 @@ impl Rows {
                  there are fewer writes: pgaa-agent verify {table}"
             )));
         }
-        self.pool.give_back(session);
         read_hashes(&rows)
     }
 
@@ -133,7 +129,6 @@ impl Rows {
         let rows = session
             .rows_by(WHAT, &queries.hashes_by_key, &[&flat])
             .await?;
-        self.pool.give_back(session);
         read_hashes(&rows)
     }
 }

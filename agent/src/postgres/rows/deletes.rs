@@ -88,7 +88,6 @@ impl Rows {
             None => false,
         };
         if readable && known.is_some() {
-            self.pool.give_back(session);
             return Ok(false);
         }
         if found.is_some() {
@@ -103,7 +102,6 @@ impl Rows {
         session
             .rows(&sql!("deletes_known_set"), &[&from_birth])
             .await?;
-        self.pool.give_back(session);
         Ok(!from_birth)
     }
 
@@ -114,7 +112,6 @@ impl Rows {
         session
             .rows(&sql!(shared "slot_drop"), &[&DELETES_SLOT])
             .await?;
-        self.pool.give_back(session);
         Ok(())
     }
 
@@ -172,7 +169,6 @@ impl Rows {
             None => false,
         };
         let (Some(row), true) = (found, readable) else {
-            self.pool.give_back(session);
             deletes.unknown = true;
             return Ok(deletes);
         };
@@ -183,7 +179,6 @@ impl Rows {
         if self.pool.is_copying.load(Ordering::Relaxed) {
             // No application writes to a node that is being copied.
             own_slots::advance_if_due(&session, DELETES_SLOT, end).await?;
-            self.pool.give_back(session);
             return Ok(deletes);
         }
         let unread = u64::from(end).saturating_sub(read.into());
@@ -202,7 +197,6 @@ impl Rows {
                 let advanced = own_slots::advance_if_due(&session, DELETES_SLOT, upto).await?;
                 delete_counters.deferred = (!advanced).then_some((confirmed, upto));
             }
-            self.pool.give_back(session);
             return Ok(deletes);
         }
         if let Some((_, now, _)) = at_rest {
@@ -235,7 +229,6 @@ impl Rows {
             };
             own_slots::advance_slot(&session, DELETES_SLOT, read).await?;
         }
-        self.pool.give_back(session);
         delete_counters.finished = Some((reading, deletes.clone()));
         Ok(deletes)
     }

@@ -58,7 +58,6 @@ impl Rows {
             let rows = session.rows_by(WHAT, &query, &[&flat]).await?;
             found.extend(orphans(sql.name, &row, &rows)?);
         }
-        self.pool.give_back(session);
         Ok(found)
     }
 
@@ -66,7 +65,6 @@ impl Rows {
     pub async fn orphans_in(&self, table: &str, range: &Range) -> Result<Vec<Orphans>, SqlError> {
         let session = self.pool.take(Purpose::Compare).await?;
         let found = in_range(&session, &[table.to_owned()], range).await?;
-        self.pool.give_back(session);
         Ok(found)
     }
 
@@ -108,7 +106,6 @@ impl Rows {
                 });
             }
         }
-        self.pool.give_back(session);
         Ok(found)
     }
 }

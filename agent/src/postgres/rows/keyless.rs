@@ -149,7 +149,6 @@ impl Rows {
                 .ok_or_else(|| unexpected_result("an unreadable row".to_owned()))?;
             found.insert(id, value);
         }
-        self.pool.give_back(session);
         Ok(TablePart {
             shape: column(WHAT, &row, "shape")?,
             next_page,

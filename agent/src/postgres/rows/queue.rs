@@ -113,7 +113,6 @@ impl Rows {
     pub async fn name_all_tables(&self, by: QueueReason) -> Result<(), SqlError> {
         let session = self.pool.take(Purpose::Queue).await?;
         enqueue_all_tables(&session, by).await?;
-        self.pool.give_back(session);
         Ok(())
     }
 
@@ -121,7 +120,6 @@ impl Rows {
     pub async fn enqueue_keys(&self, keys: &[QueuedKey]) -> Result<(), SqlError> {
         let session = self.pool.take(Purpose::Queue).await?;
         enqueue_keys(&session, keys).await?;
-        self.pool.give_back(session);
         Ok(())
     }
 

@@ -8,9 +8,9 @@ use super::Rows;
 use super::queries::{Queries, WHAT, number_parameter, table_queries};
 use super::queue::as_json;
 use super::versions::OLD_US;
-use crate::postgres::client::pool::Pool;
+use crate::postgres::client::pool::PooledSession;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{Params, Session, SqlError, scalar, sql};
+use crate::postgres::client::session::{Params, SqlError, scalar, sql};
 use collision::{CollisionStatements, ConflictingRowSearch};
 use futures_util::future::join_all;
 use pgaa_core::ids::NodeId;
@@ -94,16 +94,15 @@ impl Rows {
                     }
                 }
                 if failed && session.queries.runs_code {
-                    session.close(&self.pool).await?;
+                    session.close().await?;
                     session = self.open_repairs(table, &origin).await?;
                     if self.table_oid(table).await? != oid {
                         queue.clear();
                     }
                 }
             }
-            session.close(&self.pool).await?;
+            session.close().await?;
         }
-        search.close();
         Ok(outcomes)
     }
 
@@ -115,6 +114,8 @@ impl Rows {
 
     async fn open_repairs(&self, table: &str, origin: &str) -> Result<Repairs, SqlError> {
         let session = self.pool.take(Purpose::Repair).await?;
+        // It gets a replication origin.
+        session.mark_dirty();
         let queries = table_queries(&session, table).await?;
         session.rows(&sql!("repair_session"), &[&origin]).await?;
         session
@@ -139,7 +140,7 @@ impl Rows {
 /// A session that repairs rows of one table that one author has written. Each statement is
 /// a transaction of its own: one that fails takes nothing with it.
 struct Repairs {
-    session: Session,
+    session: PooledSession,
     table: String,
     queries: Queries,
     insert: Statement,
@@ -288,7 +289,7 @@ impl Repairs {
         };
         match outcome {
             Ok(RepairOutcome::Done) => self.session.commit().await?,
-            Ok(_) | Err(_) => self.session.script(WHAT, "ROLLBACK").await?,
+            Ok(_) | Err(_) => self.session.rollback().await?,
         }
         outcome
     }
@@ -371,12 +372,12 @@ impl Repairs {
     }
 
     /// Leaves its origin to the next one.
-    async fn close(self, pool: &Pool) -> Result<(), SqlError> {
+    async fn close(self) -> Result<(), SqlError> {
         // Not by a name: it would have to be prepared in a session in which code of users ran.
         let sql = sql!("repair_over");
         self.session.script(sql.name, sql.text).await?;
         if !self.queries.runs_code {
-            pool.give_back(self.session);
+            self.session.mark_clean();
         }
         Ok(())
     }

@@ -70,7 +70,6 @@ impl Rows {
             ];
             objects.insert(ObjectName { kind, name }, hash);
         }
-        self.pool.give_back(session);
         let more = objects.len() < rows.len();
         Ok((objects, more))
     }
@@ -139,7 +138,6 @@ impl Rows {
             };
             defined.insert(object, definition);
         }
-        self.pool.give_back(session);
         Ok(defined)
     }
 }

@@ -50,7 +50,6 @@ impl Rows {
                 (shape, super::compare::read_digest(&row)?),
             );
         }
-        self.pool.give_back(session);
         Ok(digests)
     }
 
@@ -63,7 +62,6 @@ impl Rows {
         for orphans in foreign_keys::in_range(&session, &names, &Range::default()).await? {
             names.retain(|name| *name != orphans.table);
         }
-        self.pool.give_back(session);
         Ok(names)
     }
 }

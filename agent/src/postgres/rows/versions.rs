@@ -81,7 +81,7 @@ impl Rows {
                 keys = written.into();
             }
         }
-        self.pool.give_back(session);
+        drop(session);
         // After the rows: a delete that is not in the list yet is one after this look. Batches share one reading for
         // each fence: a later delete makes the two passes of a check differ.
         let is_needless = !needs_deletes && keys.iter().all(|key| rows.contains_key(key));
@@ -97,7 +97,6 @@ impl Rows {
             Some(row) => scalar::<Option<i64>>(known.name, &row)?,
             None => Some(i64::MAX),
         };
-        self.pool.give_back(session);
         let seen = keys.iter().enumerate().map(|(index, key)| {
             let deleted = deleted.get(&index).copied().unwrap_or_default();
             let row = rows.get(key).copied();
@@ -130,7 +129,6 @@ impl Rows {
                 &[&flat, &number_parameter(BEGINS_MAX)],
             )
             .await?;
-        self.pool.give_back(session);
         rows.iter().map(|row| scalar(WHAT, row)).collect()
     }
 
@@ -138,7 +136,6 @@ impl Rows {
     pub async fn row_columns(&self, table: &str) -> Result<Vec<String>, SqlError> {
         let session = self.pool.take(Purpose::Compare).await?;
         let queries = table_queries(&session, table).await?;
-        self.pool.give_back(session);
         Ok(queries.columns)
     }
 
@@ -160,7 +157,6 @@ impl Rows {
         let session = self.pool.take(Purpose::Compare).await?;
         let queries = table_queries(&session, table).await?;
         let keys = canonical_keys(&session, &queries, keys).await?;
-        self.pool.give_back(session);
         Ok(keys)
     }
 
@@ -197,7 +193,6 @@ impl Rows {
             };
             found.insert(column::<Key>(WHAT, row, 0)?, (token, content));
         }
-        self.pool.give_back(session);
         let content = |(key, wanted): &(Key, u32)| {
             let (token, content) = found.get(key)?;
             (token == wanted || takes_any && *wanted == ANY_VERSION).then(|| content.clone())
@@ -222,7 +217,6 @@ impl Rows {
             ValuePart::CHARACTERS.to_string(),
         ];
         let rows = session.rows_by(WHAT, &queries.part, &[key, &place]).await?;
-        self.pool.give_back(session);
         let Some(row) = rows.first() else {
             return Ok(None);
         };

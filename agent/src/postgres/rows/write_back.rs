@@ -102,7 +102,6 @@ impl Rows {
     pub async fn row_structure(&self, table: &str) -> Result<String, SqlError> {
         let session = self.pool.take(Purpose::Compare).await?;
         let queries = lost_row_queries(&session, table).await?;
-        self.pool.give_back(session);
         Ok(queries.structure)
     }
 
@@ -113,7 +112,6 @@ impl Rows {
         let what = "reading whole rows";
         let flat: Vec<&String> = keys.iter().flatten().collect();
         let rows = session.rows_by(what, &queries.fetch, &[&flat]).await?;
-        self.pool.give_back(session);
         let whole = |row: &Row| {
             Ok(WholeRow {
                 key: column(what, row, 0)?,

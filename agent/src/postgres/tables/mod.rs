@@ -44,9 +44,7 @@ pub(in crate::postgres) async fn read_structure(
     };
     let of_extensions = sent.whole_database && in_mesh;
     // In one snapshot: nodes that have the same changes compare their tables.
-    session
-        .script("begin", "BEGIN ISOLATION LEVEL REPEATABLE READ")
-        .await?;
+    session.begin_repeatable_read().await?;
     let snapshot = async {
         let rows = session
             .rows(&sql, &[excluded, &sent.row_changes, &of_extensions])
@@ -235,7 +233,6 @@ impl Tables {
             .rows(&sql, &[excluded, &sent.row_changes, &sent.whole_database])
             .await?;
         let replicated = replicated_oids(&session).await?;
-        self.pool.give_back(session);
         let mut names = Vec::new();
         for row in &rows {
             let sends_changes: bool = column(sql.name, row, "sends_changes")?;
@@ -252,7 +249,6 @@ impl Tables {
         let session = self.pool.take(Purpose::Observe).await?;
         let sent = read_send_modes(&session).await?;
         let found = unreplicated(&session, &self.pool.excluded_schemas, sent).await?;
-        self.pool.give_back(session);
         Ok(found)
     }
 
@@ -291,7 +287,6 @@ impl Tables {
             }
         }
         session.commit().await?;
-        self.pool.give_back(session);
         self.pool.note_change();
         Ok(!replicated)
     }
@@ -315,7 +310,6 @@ impl Tables {
         for batch in oids.chunks(BATCH) {
             session.rows(&sql!("table_into_set"), &[&batch]).await?;
         }
-        self.pool.give_back(session);
         self.pool.note_change();
         Ok(())
     }
@@ -334,7 +328,6 @@ impl Tables {
                 .await?;
         }
         session.commit().await?;
-        self.pool.give_back(session);
         self.pool.note_change();
         Ok(replicated)
     }

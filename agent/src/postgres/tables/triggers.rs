@@ -28,7 +28,6 @@ impl Tables {
                 .await?;
         }
         session.commit().await?;
-        self.pool.give_back(session);
         if changed {
             self.pool.note_change();
         }

@@ -1,9 +1,9 @@
 //! Finds the row that blocks a repair, and makes the loser of a collision give way.
 
 use super::{RepairAttempt, Repairs, in_order};
-use crate::postgres::client::pool::Pool;
+use crate::postgres::client::pool::{Pool, PooledSession};
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{Session, SqlError, scalar};
+use crate::postgres::client::session::{SqlError, scalar};
 use crate::postgres::rows::queries::{Queries, WHAT, table_queries, unexpected_result};
 use crate::postgres::rows::versions::version_token;
 use futures_util::future::{try_join_all, try_join3};
@@ -133,7 +133,7 @@ impl Repairs {
 pub(super) struct ConflictingRowSearch<'a> {
     pool: &'a Pool,
     table: &'a str,
-    open: OnceCell<(Session, Queries, Statement)>,
+    open: OnceCell<(PooledSession, Queries, Statement)>,
 }
 
 impl<'a> ConflictingRowSearch<'a> {
@@ -199,11 +199,5 @@ impl<'a> ConflictingRowSearch<'a> {
             .map(|row| scalar(WHAT, row))
             .transpose()?;
         Ok(conflicting.map_or(refused, RepairOutcome::Blocked))
-    }
-
-    pub(super) fn close(self) {
-        if let Some((session, ..)) = self.open.into_inner() {
-            self.pool.give_back(session);
-        }
     }
 }
