@@ -366,8 +366,12 @@ impl MeshFacts<'_> {
         };
         let windows = backup.windows.iter().chain(&backup.partial);
         let Some(from) = windows.map(|window| window.from).min() else {
-            check.warn("nothing can be restored yet", "pgaa-agent backup run full");
-            return check.problems;
+            // The first window reaches other nodes only with the owner's next record.
+            if backup.last.is_none() {
+                check.warn("nothing can be restored yet", "pgaa-agent backup run full");
+            }
+            return check
+                .or_ok("\"latest\" can be restored, but no time is confirmed yet".to_owned());
         };
         let minutes = self.report.answered_by.at.0.saturating_sub(from.0) / 60_000;
         let reach = match minutes {
