@@ -55,7 +55,8 @@ fn the_supervisor_leaves_a_running_server_alone() -> Result<()> {
     a.stop_agent()?;
     let lock_file = a.data_directory().join("postmaster.pid");
     let server = fs::read_to_string(&lock_file)?;
-    let output = a.ask_within(20, &["container"])?;
+    let config = a.config_file().display().to_string();
+    let output = a.ask_within(20, &["--config", &config, "container"])?;
     let error = String::from_utf8_lossy(&output.stderr);
     ensure!(
         !output.status.success() && error.contains("PostgreSQL already runs"),

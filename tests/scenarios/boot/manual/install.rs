@@ -57,8 +57,14 @@ fn three_machines_are_installed_by_hand_and_get_backups() -> Result<()> {
             let started = all.map(|machine| scope.spawn(|| follow(machine, &start).map(drop)));
             started.into_iter().try_for_each(|it| it.join().unwrap())
         })?;
-        a.sql(&format!("alter role shop password $${PASSWORD}$$"))?;
-        a.run("pgaa-agent", &["wait", "--for=converged"])?;
+        let set_password = format!("alter role shop password $${PASSWORD}$$");
+        yard.eventually(crate::seconds(60), "a node takes the password", || {
+            let writer = all.iter().find(|it| it.sql(&set_password).is_ok());
+            let writer = writer.ok_or_else(|| anyhow::anyhow!("no node takes writes"))?;
+            writer
+                .run("pgaa-agent", &["wait", "--for=converged"])
+                .map(drop)
+        })?;
         open_shop(yard, &all)?;
         order(yard, &all, 1, "1a 1b 1c")?;
 
