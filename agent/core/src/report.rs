@@ -24,6 +24,8 @@ use std::time::Duration;
 /// The report's inputs beside the plan and its own.
 #[derive(Debug, Clone)]
 pub struct StatusInputs {
+    /// Has the last observation of the server ended with a timeout?
+    pub has_server_timed_out: bool,
     /// The reporting node.
     pub answered_by: AnsweredBy,
     /// How often the agent has started.
@@ -441,7 +443,7 @@ fn state_finding(inputs: &Inputs<'_>, around: &StatusInputs) -> Option<Finding> 
         text: format!("this node is {}: {}", row.state.label(), row.reason),
         command: match row.state {
             NodeState::Quarantined => quarantine_remedy(inputs, around),
-            NodeState::Booting if row.postgres_error.is_some_and(|why| why.contains("pg_stat_activity")) => {
+            NodeState::Booting if around.has_server_timed_out => {
                 "SELECT pid, pg_blocking_pids(pid), query FROM pg_stat_activity -- or restart a server that doesn't answer".to_owned()
             }
             NodeState::Booting if severity == Health::Critical => {

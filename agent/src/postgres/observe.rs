@@ -25,7 +25,7 @@ use pgaa_core::sweep;
 use pgaa_core::time::{Mono, Wall};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio_postgres::Row;
 use tokio_postgres::types::PgLsn;
@@ -137,6 +137,7 @@ pub struct Observer {
     ddl: Arc<Ddl>,
     replication: Arc<Replication>,
     watch: tokio::sync::Mutex<ObservationCache>,
+    has_timed_out: AtomicBool,
 }
 
 impl Observer {
@@ -150,11 +151,15 @@ impl Observer {
             ddl,
             replication,
             watch: tokio::sync::Mutex::default(),
+            has_timed_out: AtomicBool::new(false),
         }
     }
-}
 
-impl Observer {
+    /// Has the last observation ended with a timeout?
+    pub fn has_timed_out(&self) -> bool {
+        self.has_timed_out.load(Ordering::Relaxed)
+    }
+
     /// Sets the required settings that later observations compare with.
     pub async fn compare_settings_with(&self, needed: RequiredSettings) {
         let mut watch = self.watch.lock().await;
@@ -166,7 +171,10 @@ impl Observer {
     pub async fn observe(&self, clocks: Clocks) -> Fact<PostgresFacts> {
         let begun = clocks.mono();
         loop {
-            match self.try_observe(clocks).await {
+            let result = self.try_observe(clocks).await;
+            let has_timed_out = matches!(result, Err(SqlError::TimedOut { .. }));
+            self.has_timed_out.store(has_timed_out, Ordering::Relaxed);
+            match result {
                 Ok(facts) => return Fact::Known(facts),
                 Err(
                     SqlError::TimedOut { .. } | SqlError::Refused { .. } | SqlError::Lost { .. },

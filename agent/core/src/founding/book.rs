@@ -43,6 +43,8 @@ pub(super) struct DialState {
     pending: bool,
     /// Since when nothing answers there, and why.
     silent: Option<(Mono, String)>,
+    /// Was the last failure an agent's refusal?
+    is_refused: bool,
 }
 
 /// Two machines that say they are the same node.
@@ -165,7 +167,17 @@ impl FoundingBook {
         lane.tried = true;
         lane.pending = false;
         let since = lane.silent.as_ref().map_or(now, |(since, _)| *since);
+        lane.is_refused = false;
         lane.silent = Some((since, why.to_owned()));
+    }
+
+    /// Marks the last failure at an address as an agent's refusal.
+    pub(super) fn mark_refused(&mut self, at: SocketAddr) {
+        self.lanes.entry(at).or_default().is_refused = true;
+    }
+
+    pub(super) fn is_refused(&self, at: SocketAddr) -> bool {
+        self.lanes.get(&at).is_some_and(|lane| lane.is_refused)
     }
 
     /// Addresses where peers are, or are said to be.

@@ -279,6 +279,14 @@ impl Founding {
         }
     }
 
+    /// Notes that an agent has refused the request, for example because of its token.
+    pub fn note_refused(&mut self, now: Mono, request: &FoundingQuestion, why: &str) {
+        self.note_unanswered(now, request, why);
+        if matches!(request.request, Request::Hello(_)) {
+            self.book.mark_refused(request.to);
+        }
+    }
+
     /// No answer came; `why` is for people.
     pub fn note_unanswered(&mut self, now: Mono, request: &FoundingQuestion, why: &str) {
         match (&request.request, request.node) {

@@ -431,7 +431,7 @@ impl Founding {
 
     fn silence_text(&self, now: Mono, at: SocketAddr) -> String {
         match self.book.silence(at) {
-            Some((_, why)) if why.starts_with(&format!("{at} refuses")) => why.clone(),
+            Some((_, why)) if self.book.is_refused(at) => why.clone(),
             Some((since, why)) => {
                 format!(
                     "{at} has not answered for {} s ({why})",

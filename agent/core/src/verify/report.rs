@@ -109,6 +109,9 @@ pub struct DifferentObject {
     pub held: Vec<Option<char>>,
     /// The definitions of A, B and so on; of long ones the part in which they differ.
     pub definitions: Vec<String>,
+    /// Is it an index that is invalid on some node? The shortened definitions may not show that.
+    #[serde(skip)]
+    pub is_invalid_index: bool,
 }
 
 /// The outcome of one table.
@@ -199,6 +202,7 @@ impl StructureReport {
     ) -> StructureReport {
         let different = outcome.unlike.into_iter().map(|unlike| DifferentObject {
             held: version_letters(&unlike.held),
+            is_invalid_index: unlike.is_invalid_index(),
             kind: unlike.object.kind,
             name: unlike.object.name,
             definitions: differing_excerpts(
@@ -367,6 +371,7 @@ mod tests {
         report.structure = Some(StructureReport::default());
         assert_eq!(report.finding(), ComparisonResult::Equal);
         let object = DifferentObject {
+            is_invalid_index: false,
             kind: "index".to_owned(),
             name: "public.i".to_owned(),
             held: vec![Some('A'), None],

@@ -78,6 +78,20 @@ pub struct Definition {
     pub within: Vec<String>,
 }
 
+/// The end of an invalid index's definition. Agents of all releases hash it, so it is part of their protocol.
+const INVALID_MARKER: &str = " (not valid)";
+
+impl ObjectDifference {
+    /// Is it an index that is invalid on some node?
+    pub(super) fn is_invalid_index(&self) -> bool {
+        self.object.kind == "index"
+            && self
+                .texts
+                .iter()
+                .any(|(_, text)| text.ends_with(INVALID_MARKER))
+    }
+}
+
 /// The nodes whose databases are compared.
 pub trait Structures: Sync {
     /// All of them.

@@ -204,6 +204,7 @@ fn a_comparison_of_databases_that_are_made_differently() {
         ComparisonReport, DifferentObject, OrphanRows, OrphansReport, StructureReport,
     };
     let object = |kind: &str, name: &str, held: &str, definitions: &[&str]| DifferentObject {
+        is_invalid_index: false,
         kind: kind.to_owned(),
         name: name.to_owned(),
         held: held.chars().map(|c| (c != '-').then_some(c)).collect(),

@@ -7,6 +7,7 @@ use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::context::ClusterContext;
 use crate::discovery::{Resolver, own_address};
 use crate::events::EventKind;
+use crate::peer::PairingError;
 use crate::peer::{Enrolled, PairingAnswer, PairingQuestion};
 use crate::restore::found::RestoreRecord;
 use crate::trust::Authority;
@@ -42,7 +43,7 @@ const ENROL_PAUSE: Duration = Duration::from_millis(100);
 
 type Reply = (
     founding::FoundingQuestion,
-    Result<(NodeId, founding::Response), String>,
+    Result<(NodeId, PairingAnswer), PairingError>,
 );
 
 /// Runs until the task is dropped.
@@ -219,12 +220,7 @@ async fn send_request(node: Arc<ClusterContext>, request: founding::FoundingQues
         .await;
     node.formation
         .note_pairing(answer.as_ref().err(), node.clocks.mono());
-    let result = match answer {
-        Ok((from, PairingAnswer::Founding(response))) => Ok((from, response)),
-        Ok((_, PairingAnswer::Enrolled(_))) => Err("it sent an unexpected answer".to_owned()),
-        Err(error) => Err(error.to_string()),
-    };
-    (request, result)
+    (request, answer)
 }
 
 fn note_reply(node: &ClusterContext, (request, result): Reply) {
@@ -232,11 +228,22 @@ fn note_reply(node: &ClusterContext, (request, result): Reply) {
     let mut machine = node.formation.founding();
     match (&request.request, result) {
         // A node that is still preparing itself says so instead of introducing itself.
-        (founding::Request::Hello(_), Ok((_, founding::Response::PromiseHeld { reason, .. }))) => {
+        (
+            founding::Request::Hello(_),
+            Ok((_, PairingAnswer::Founding(founding::Response::PromiseHeld { reason, .. }))),
+        ) => {
             machine.note_unanswered(now, &request, &reason);
         }
-        (_, Ok((from, response))) => machine.note_answered(now, &request, from, response),
-        (_, Err(why)) => machine.note_unanswered(now, &request, &why),
+        (_, Ok((from, PairingAnswer::Founding(response)))) => {
+            machine.note_answered(now, &request, from, response)
+        }
+        (_, Ok((_, PairingAnswer::Enrolled(_)))) => {
+            machine.note_unanswered(now, &request, "it sent an unexpected answer")
+        }
+        (_, Err(error @ PairingError::Refused { .. })) => {
+            machine.note_refused(now, &request, &error.to_string())
+        }
+        (_, Err(error)) => machine.note_unanswered(now, &request, &error.to_string()),
     }
     drop(machine);
     // The awaited condition has changed, and `status` shows it.

@@ -46,6 +46,7 @@ pub fn status_inputs(node: &DaemonContext, now: Now, since: Wall) -> StatusInput
         founding_waiting.push(waiting);
     }
     StatusInputs {
+        has_server_timed_out: node.postgres.observer.has_timed_out(),
         answered_by: AnsweredBy {
             node: node.id(),
             name: node.settings.node.name.to_string(),

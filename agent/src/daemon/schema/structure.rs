@@ -119,9 +119,7 @@ async fn compare_members(node: &SchemaContext, settled: &Settled) -> Result<Opti
 fn is_significant(object: &DifferentObject) -> bool {
     let of_database = ["owner", "privileges"].contains(&object.kind.as_str())
         && object.name.starts_with("database ");
-    let mut definitions = object.definitions.iter();
-    let is_unfinished = object.kind == "index" && definitions.any(|it| it.ends_with("(not valid)"));
-    !(OF_THE_SERVER.contains(&object.kind.as_str()) || of_database || is_unfinished)
+    !(OF_THE_SERVER.contains(&object.kind.as_str()) || of_database || object.is_invalid_index)
 }
 
 /// "index public.by_name (a, b / c)": the nodes are grouped by what they have.

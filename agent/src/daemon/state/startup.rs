@@ -153,6 +153,7 @@ pub(super) fn first_report(
         dsns: &BTreeMap::new(),
     };
     let around = StatusInputs {
+        has_server_timed_out: false,
         answered_by: AnsweredBy {
             node: identity.node(),
             name: settings.node.name.to_string(),

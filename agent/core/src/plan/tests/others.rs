@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 
 fn status(world: &World) -> StatusReport {
     let around = StatusInputs {
+        has_server_timed_out: false,
         answered_by: AnsweredBy {
             node: node(1),
             name: "n1".to_owned(),
