@@ -1,4 +1,4 @@
-//! Holds the structure of `daemon/`, `postgres/` and the server module: which folder may import which.
+//! Holds the structure of the core, `daemon/`, `postgres/` and the server module: which folder may import which.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -55,8 +55,37 @@ const MODULE: [&str; 10] = [
     "pg",
 ];
 
+const CORE: [&str; 25] = [
+    "doctor",
+    "reconcile",
+    "plan",
+    "status",
+    "founding",
+    "join",
+    "policy",
+    "failover",
+    "restore",
+    "conflicts",
+    "keyless",
+    "rows",
+    "verify",
+    "replication",
+    "observed",
+    "schema",
+    "cluster",
+    "backup",
+    "wal_guard",
+    "clock",
+    "finding",
+    "quorum",
+    "ids",
+    "text",
+    "time",
+];
+
 /// The folder, how paths into it begin, and its layers.
-const TREES: [(&str, &str, &[&str]); 3] = [
+const TREES: [(&str, &str, &[&str]); 4] = [
+    ("core/src", "crate::", &CORE),
     ("src/daemon", "crate::daemon::", &DAEMON),
     ("src/postgres", "crate::postgres::", &POSTGRES),
     ("module/src", "crate::", &MODULE),

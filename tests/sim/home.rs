@@ -3,7 +3,7 @@
 //! elsewhere, two only for the moment in which one side has not noticed yet, and no move without need.
 
 use crate::seeds::{Run, Tally, try_all};
-use pgaa_core::home::{HomeCandidate, HomePace, HomeVacancy, Writable, decide_home};
+use pgaa_core::failover::home::{HomeCandidate, HomePace, HomeVacancy, Writable, decide_home};
 use pgaa_core::ids::{NodeId, Ordinal};
 use pgaa_core::time::Mono;
 use rand::rngs::SmallRng;

@@ -2,7 +2,7 @@
 
 use crate::seeds::{Run, Tally, try_all};
 use pgaa_core::ids::{Lsn, NodeId};
-use pgaa_core::relay::{Relay, Stream, Streams, Supply, Wait, choose_relay};
+use pgaa_core::replication::relay::{Relay, Stream, Streams, Supply, Wait, choose_relay};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use std::collections::BTreeSet;

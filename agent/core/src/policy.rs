@@ -2,8 +2,9 @@
 
 use crate::backup::BackupPolicy;
 use crate::clock::ClockPolicy;
-use crate::durability::DurabilityPolicy;
+use crate::failover::durability::DurabilityPolicy;
 use crate::ids::Name;
+use crate::wal_guard::SlotPolicy;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -39,36 +40,6 @@ pub struct Policy {
     pub durability: DurabilityPolicy,
     /// Does this node only vote, without PostgreSQL?
     pub is_witness: bool,
-}
-
-/// The limits of retained WAL, at which slots are dropped.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct SlotPolicy {
-    /// The most one slot may hold back, bytes; `None`: what the disk can give.
-    pub budget_bytes: Option<u64>,
-    /// The share of the WAL's disk that slots must leave free, percent.
-    pub reserve_percent: u8,
-    /// The most that PostgreSQL's own limit may be, percent of the disk.
-    pub backstop_percent_max: u8,
-    /// More than this share of its budget is worth a warning, percent.
-    pub warn_percent: u8,
-    /// More than this share needs somebody, percent.
-    pub alarm_percent: u8,
-    /// Beyond `alarm_percent` a slot is dropped this long before its budget is spent.
-    pub give_up_within: Duration,
-}
-
-impl Default for SlotPolicy {
-    fn default() -> SlotPolicy {
-        SlotPolicy {
-            budget_bytes: None,
-            reserve_percent: 10,
-            backstop_percent_max: 95,
-            warn_percent: 50,
-            alarm_percent: 80,
-            give_up_within: Duration::from_secs(60),
-        }
-    }
 }
 
 /// The nodes that may found the cluster together.

@@ -14,6 +14,18 @@ where
     format!("{count} {words}")
 }
 
+/// "public.a, public.b and 12 more", of so many in all; nothing where they have no names.
+#[must_use]
+pub fn abbreviate_names(names: &[String], count: u64, shown_max: usize) -> String {
+    let shown: Vec<&str> = names.iter().take(shown_max).map(String::as_str).collect();
+    let more = count.saturating_sub(u64::try_from(shown.len()).unwrap_or(u64::MAX));
+    match (shown.is_empty(), more) {
+        (true, _) => String::new(),
+        (false, 0) => shown.join(", "),
+        (false, more) => format!("{} and {more} more", shown.join(", ")),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::count_noun;

@@ -11,7 +11,7 @@ use crate::postgres::examine_database;
 use anyhow::Context;
 use clap::Args;
 use pgaa_core::doctor::{Checkup, of_database};
-use pgaa_core::status::Health;
+use pgaa_core::finding::Health;
 
 /// `doctor`
 #[derive(Debug, Args)]

@@ -2,7 +2,7 @@
 
 use crate::config::ConfigError;
 use crate::control::client::ClientError;
-use pgaa_core::status::Health;
+use pgaa_core::finding::Health;
 use std::fmt;
 use std::process::ExitCode;
 

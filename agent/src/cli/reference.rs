@@ -7,7 +7,7 @@ use crate::events::EventKind;
 use crate::renamed::RENAMED;
 use clap::builder::PossibleValue;
 use clap::{Arg, Command};
-use pgaa_core::status::FindingCode;
+use pgaa_core::finding::FindingCode;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::fs;

@@ -24,7 +24,7 @@ pub use show::{man_section, sample_file, show_effective};
 pub use sources::{Merged, Sources};
 pub use validate::MachineFacts;
 
-use pgaa_core::mesh_config::MeshConfig;
+use pgaa_core::cluster::mesh_config::MeshConfig;
 use std::fs::{self, File};
 use std::io::ErrorKind;
 use std::path::Path;

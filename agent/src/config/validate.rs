@@ -18,9 +18,10 @@ use super::settings::{
 use super::settings::{WriteMode, WriteSettings};
 use super::sources::Merged;
 use pgaa_core::clock::ClockPolicy;
-use pgaa_core::durability::DurabilityPolicy;
+use pgaa_core::failover::durability::DurabilityPolicy;
 use pgaa_core::ids::Name;
-use pgaa_core::policy::{ConflictResolution, Policy, SlotPolicy};
+use pgaa_core::policy::{ConflictResolution, Policy};
+use pgaa_core::wal_guard::SlotPolicy;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;

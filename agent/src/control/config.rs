@@ -1,8 +1,8 @@
 //! Operators' requests about settings and restarts. It travels as JSON.
 
 use crate::config::mesh::Edit;
+use pgaa_core::cluster::mesh_config::AppliedConfig;
 use pgaa_core::ids::NodeId;
-use pgaa_core::mesh_config::AppliedConfig;
 use serde::{Deserialize, Serialize};
 
 /// One request.

@@ -11,8 +11,8 @@ use crate::control::Act;
 use crate::control::client::{Client, Sockets};
 use anyhow::{Context, Result, bail, ensure};
 use parking_lot::Mutex;
-use pgaa_core::record::EdgeState;
-use pgaa_core::state::NodeState;
+use pgaa_core::cluster::record::EdgeState;
+use pgaa_core::cluster::state::NodeState;
 use pgaa_core::status::StatusReport;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -296,7 +296,7 @@ fn describe_obstacle(answer: &Result<StatusReport, String>) -> String {
 mod tests {
     use super::*;
     use crate::cli::render::fixture::mesh;
-    use pgaa_core::record::JoinPhase;
+    use pgaa_core::cluster::record::JoinPhase;
 
     /// The fixture's mesh with everything in it made right.
     fn whole() -> StatusReport {

@@ -6,19 +6,19 @@ use crate::config::WriteMode;
 use crate::trust::keys::KeySet;
 use crate::trust::{Keyring, TokenEntry, TokenId, Tokens};
 use pgaa_core::clock::pair::Instants;
+use pgaa_core::cluster::membership::{MemberChange, MemberVerdict, VoteRequest};
+use pgaa_core::cluster::mesh_config::{AppliedConfig, MeshConfig};
+use pgaa_core::cluster::roster::Roster;
+use pgaa_core::failover::home_lease;
 use pgaa_core::founding::{Hello, Request, Response};
-use pgaa_core::home_lease;
 use pgaa_core::ids::{KeyPrint, LineageId, Name, NodeId};
 use pgaa_core::join::{JoinLeaseRequest, LeaseAnswer, StepAnswer, StepRequest};
 use pgaa_core::keyless::{Bucket, BucketQuery, CountRepair};
-use pgaa_core::membership::{MemberChange, MemberVerdict, VoteRequest};
-use pgaa_core::mesh_config::{AppliedConfig, MeshConfig};
-use pgaa_core::roster::Roster;
 use pgaa_core::rows::{
     Content, ReadTime, Referrers, Repair, RepairOutcome, RowState, RowValues, ValuePart,
 };
 use pgaa_core::schema::lease;
-use pgaa_core::unreplicated::Unreplicated;
+use pgaa_core::schema::unreplicated::Unreplicated;
 use pgaa_core::verify::{Definition, Digest, Key, ObjectName, ObjectPage, Orphans, Range, RowHash};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

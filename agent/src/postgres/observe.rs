@@ -2,7 +2,7 @@
 //!
 //! Cheap at rest: one pipelined round trip. After a change of a catalog, which the server module counts, a fingerprint of the
 //! catalogs follows. The tables, the settings and whatever else changes seldom are read again when that has changed, and by a
-//! [sweep](pgaa_core::sweep). Only looks.
+//! [sweep](pgaa_core::reconcile::sweep). Only looks.
 
 use super::client::purpose::Purpose;
 use super::client::session::ServerAddress;
@@ -21,7 +21,7 @@ use pgaa_core::ids::{DataEpoch, Lsn, NodeId};
 use pgaa_core::observed::{
     Fact, HeartbeatFacts, PostgresFacts, RoleFacts, SlotFacts, SubscriptionFacts,
 };
-use pgaa_core::sweep;
+use pgaa_core::reconcile::sweep;
 use pgaa_core::time::{Mono, Wall};
 use std::collections::BTreeMap;
 use std::sync::Arc;

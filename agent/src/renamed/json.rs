@@ -3,8 +3,8 @@
 //! Only output is extended. The agent itself, and text for people, use the current names.
 
 use super::NameKind;
-use pgaa_core::status::Health;
-use pgaa_core::unreplicated::{Unreplicated, UnreplicatedKind};
+use pgaa_core::finding::Health;
+use pgaa_core::schema::unreplicated::{Unreplicated, UnreplicatedKind};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -158,7 +158,7 @@ mod tests {
     fn the_status_has_old_codes_after_the_current_ones() {
         let mut report = fixture::mesh();
         report.findings.truncate(1);
-        report.findings[0].code = pgaa_core::status::FindingCode::WalDiscarded.into();
+        report.findings[0].code = pgaa_core::finding::FindingCode::WalDiscarded.into();
         let groups = json!([
             {"kind": "no_primary_key", "count": 1, "names": ["public.a"]},
             {"kind": "unlogged", "count": 1, "names": ["public.b"]},

@@ -10,9 +10,9 @@ use jiff::tz::TimeZone;
 use pgaa_core::backup::Stanza;
 use pgaa_core::backup::meshes::{MeshBackups, MeshRelation, Meshes, OwnMesh, UnclearMesh};
 use pgaa_core::backup::repository::{BackupSet, StanzaContents};
+use pgaa_core::cluster::roster::Roster;
 use pgaa_core::ids::ClusterId;
 use pgaa_core::restore::{Target, Unreachable, nearest_backup};
-use pgaa_core::roster::Roster;
 use pgaa_core::time::Wall;
 
 /// The mesh and the moment to restore.

@@ -8,11 +8,12 @@ mod registry;
 
 use crate::renamed::stable_code;
 use pgaa_core::clock::ClockVerdict;
+use pgaa_core::cluster::reachability::Reach;
+use pgaa_core::cluster::record::EdgeState;
+use pgaa_core::cluster::state::NodeState;
+use pgaa_core::finding::{FindingCode, Health};
 use pgaa_core::ids::NodeId;
-use pgaa_core::observed::Reach;
-use pgaa_core::record::EdgeState;
-use pgaa_core::state::NodeState;
-use pgaa_core::status::{EdgeRow, FindingCode, Health, StatusReport};
+use pgaa_core::status::{EdgeRow, StatusReport};
 use registry::{Labels, Scrape, to_labels};
 use std::collections::BTreeMap;
 
@@ -395,7 +396,7 @@ fn load_metrics(text: &mut Scrape, report: &StatusReport) {
 mod tests {
     use super::*;
     use crate::cli::render::fixture;
-    use pgaa_core::observed::DiskFacts;
+    use pgaa_core::wal_guard::DiskFacts;
 
     #[test]
     fn a_renamed_code_keeps_its_one_series() {

@@ -1,9 +1,8 @@
 //! The answers for load balancers, from the published report: can applications write here, and is this the
 //! home?
 
-use pgaa_core::state::NodeState;
-use pgaa_core::status::EnforcedFor;
-use pgaa_core::status::StatusReport;
+use pgaa_core::cluster::state::NodeState;
+use pgaa_core::status::{EnforcedFor, StatusReport};
 use std::time::Duration;
 
 /// The loop turns at least once a second; after this silence it hangs.

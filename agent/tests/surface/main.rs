@@ -10,7 +10,7 @@ mod sql;
 
 use pgaa_agent::events::EventKind;
 use pgaa_agent::renamed::NameKind;
-use pgaa_core::status::FindingCode;
+use pgaa_core::finding::FindingCode;
 use program::Program;
 use std::collections::BTreeSet;
 use std::fs;

@@ -3,8 +3,8 @@
 use crate::{NEVER, report, script};
 use anyhow::{Result, bail};
 use pgaa_agent::clock::Clocks;
-use pgaa_core::record::EdgeState;
-use pgaa_core::state::NodeState;
+use pgaa_core::cluster::record::EdgeState;
+use pgaa_core::cluster::state::NodeState;
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::node::Node;
 use std::thread::sleep;

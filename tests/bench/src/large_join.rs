@@ -4,7 +4,7 @@ use crate::join::between;
 use crate::{NEVER, report, script};
 use anyhow::{Context, Result, ensure};
 use pgaa_agent::clock::Clocks;
-use pgaa_core::state::NodeState;
+use pgaa_core::cluster::state::NodeState;
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::command::{as_server, run};
 use pgaa_harness::load::{Load, Rate, Workload, await_equality, create_tables};

@@ -3,7 +3,7 @@
 use crate::{ASSEMBLY_MAX, RECOVERY_MAX, seconds};
 use anyhow::{Context, Result, ensure};
 use pgaa_core::clock::{ClockCause, ClockReading, ClockSource, ClockVerdict};
-use pgaa_core::state::NodeState;
+use pgaa_core::cluster::state::NodeState;
 use pgaa_core::status::StatusReport;
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::load::{Load, Rate, Workload, await_equality, create_tables};

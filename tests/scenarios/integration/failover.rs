@@ -4,7 +4,7 @@
 use crate::{ASSEMBLY_MAX, RECOVERY_MAX, seconds};
 use anyhow::{Context, Result, ensure};
 use pgaa_agent::clock::Clocks;
-use pgaa_core::home::HomePace;
+use pgaa_core::failover::home::HomePace;
 use pgaa_core::time::Mono;
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::command::{as_server_in, clean, run, server_directory, server_file};

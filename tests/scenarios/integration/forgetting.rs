@@ -2,7 +2,7 @@
 
 use crate::{ASSEMBLY_MAX, RECOVERY_MAX, seconds};
 use anyhow::{Context, Result, ensure};
-use pgaa_core::observed::Reach;
+use pgaa_core::cluster::reachability::Reach;
 use pgaa_harness::node::Node;
 use pgaa_harness::scenario::play;
 use pgaa_harness::session::Session;

@@ -3,7 +3,7 @@
 use crate::config::await_problems;
 use crate::{ASSEMBLY_MAX, seconds};
 use anyhow::{Result, ensure};
-use pgaa_core::observed::Reach;
+use pgaa_core::cluster::reachability::Reach;
 use pgaa_harness::command::call;
 use pgaa_harness::node::Node;
 use pgaa_harness::scenario::play;

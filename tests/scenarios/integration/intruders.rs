@@ -4,7 +4,7 @@
 use crate::large::peak_mb;
 use crate::{ASSEMBLY_MAX, RECOVERY_MAX, seconds};
 use anyhow::{Result, ensure};
-use pgaa_core::state::NodeState;
+use pgaa_core::cluster::state::NodeState;
 use pgaa_harness::attack::{self, Tally};
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::node::{Node, NodeConfig};

@@ -3,7 +3,7 @@
 use crate::resync::{drop_slot, slot};
 use crate::{ASSEMBLY_MAX, late_stream, seconds};
 use anyhow::{Context, Result, ensure};
-use pgaa_core::record::EdgeState;
+use pgaa_core::cluster::record::EdgeState;
 use pgaa_harness::node::Node;
 use pgaa_harness::scenario::play;
 use pgaa_harness::workload::{create_orders, hold_orders, write_orders};

@@ -2,8 +2,8 @@
 
 use crate::{ASSEMBLY_MAX, RECOVERY_MAX, seconds};
 use anyhow::{Result, ensure};
-use pgaa_core::observed::Reach;
-use pgaa_core::record::EdgeState;
+use pgaa_core::cluster::reachability::Reach;
+use pgaa_core::cluster::record::EdgeState;
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::node::Node;
 use pgaa_harness::scenario::play;

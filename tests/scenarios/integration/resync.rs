@@ -4,8 +4,8 @@
 use crate::{ASSEMBLY_MAX, RECOVERY_MAX, seconds};
 use anyhow::{Context, Result, bail, ensure};
 use pgaa_agent::clock::Clocks;
-use pgaa_core::record::EdgeState;
-use pgaa_core::state::NodeState;
+use pgaa_core::cluster::record::EdgeState;
+use pgaa_core::cluster::state::NodeState;
 use pgaa_core::time::Mono;
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::load::{Load, Rate, Workload, await_equality, create_tables};

@@ -2,7 +2,7 @@
 
 use crate::{ASSEMBLY_MAX, seconds};
 use anyhow::{Result, anyhow, ensure};
-use pgaa_core::state::NodeState;
+use pgaa_core::cluster::state::NodeState;
 use pgaa_harness::answers::await_admin_answer;
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::command::run;

@@ -2,9 +2,9 @@
 
 use crate::{ASSEMBLY_MAX, RECOVERY_MAX, seconds};
 use anyhow::{Context, Result, ensure};
+use pgaa_core::cluster::record::EdgeState;
+use pgaa_core::cluster::state::NodeState;
 use pgaa_core::ids::Lsn;
-use pgaa_core::record::EdgeState;
-use pgaa_core::state::NodeState;
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::command::call;
 use pgaa_harness::node::Node;

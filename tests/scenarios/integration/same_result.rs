@@ -3,7 +3,7 @@
 use crate::verify::verify;
 use crate::{ASSEMBLY_MAX, RECOVERY_MAX, seconds};
 use anyhow::{Result, ensure};
-use pgaa_core::status::Health;
+use pgaa_core::finding::Health;
 use pgaa_core::verify::ComparisonResult;
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::command::run;

@@ -4,7 +4,7 @@
 use crate::verify::verify;
 use crate::{ASSEMBLY_MAX, seconds};
 use anyhow::{Context, Result, ensure};
-use pgaa_core::state::NodeState;
+use pgaa_core::cluster::state::NodeState;
 use pgaa_core::verify::ComparisonResult;
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::load::{Load, Rate};

@@ -3,7 +3,7 @@
 use crate::verify::verify;
 use crate::{ASSEMBLY_MAX, seconds};
 use anyhow::{Context, Result, ensure};
-use pgaa_core::observed::Reach;
+use pgaa_core::cluster::reachability::Reach;
 use pgaa_core::verify::ComparisonResult;
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::node::Node;

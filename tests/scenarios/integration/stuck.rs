@@ -5,7 +5,7 @@ mod causes;
 
 use crate::{ASSEMBLY_MAX, RECOVERY_MAX, seconds};
 use anyhow::{Context, Result, ensure};
-use pgaa_core::status::Finding;
+use pgaa_core::finding::Finding;
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::command::server_file;
 use pgaa_harness::node::Node;

@@ -3,8 +3,9 @@
 
 use crate::{ASSEMBLY_MAX, seconds};
 use anyhow::{Context, Result, ensure};
-use pgaa_core::status::{Finding, Health, TableWaiting};
-use pgaa_core::unreplicated::UnreplicatedKind;
+use pgaa_core::finding::{Finding, Health};
+use pgaa_core::replication::tables::TableWaiting;
+use pgaa_core::schema::unreplicated::UnreplicatedKind;
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::node::Node;
 use pgaa_harness::scenario::play;

@@ -3,7 +3,7 @@
 
 use crate::{ASSEMBLY_MAX, seconds};
 use anyhow::{Context, Result, ensure};
-use pgaa_core::unreplicated::UnreplicatedKind;
+use pgaa_core::schema::unreplicated::UnreplicatedKind;
 use pgaa_core::verify::{ComparisonReport, ComparisonResult, TableReport};
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::load::{Load, Rate, Workload, create_tables};

@@ -2,13 +2,13 @@
 //! takes to become a member. It keeps the shell's side of the contract: persist, then send.
 
 use crate::world::{Program, Turn};
+use pgaa_core::cluster::record::Endpoints;
 use pgaa_core::founding::{
     Ballot, DataHeld, Founding, FoundingQuestion, FoundingStage, Hello, Released, Request,
     Response, StoredFounding,
 };
 use pgaa_core::ids::{ClusterId, DataEpoch, Name, NodeId};
 use pgaa_core::policy::{ConflictResolution, FoundingSet, Policy};
-use pgaa_core::record::Endpoints;
 use pgaa_core::time::Mono;
 use rand::RngExt;
 use std::collections::{BTreeMap, BTreeSet};

@@ -2,7 +2,7 @@
 
 use super::executor::{Executor, Owner};
 use super::lease::{self, Lease};
-use pgaa_core::home_lease::{
+use pgaa_core::failover::home_lease::{
     self, Commits, Floor, FloorKeeper, HomeLeaseHost, HomeLeaseView, HomeRequest, LeasePace, Phase,
     Positions, Readiness, Renewal, Reply, ServerLease, Vote, Voter,
 };

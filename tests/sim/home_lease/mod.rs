@@ -196,7 +196,7 @@ impl Story {
                     .writer
                     .filter(|home| *home != other)
                     .and_then(|home| world.host(home));
-                host.inspect(|host| pgaa_core::home_lease::move_home(host, id(other)));
+                host.inspect(|host| pgaa_core::failover::home_lease::move_home(host, id(other)));
             }
             9 => others.for_each(|it| self.occupy_workers(it, self.random(12_000) as u64)),
             10 => (0..count).for_each(|it| self.cut_power(it)),

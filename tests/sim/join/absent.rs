@@ -1,10 +1,10 @@
 //! Joins while a member is down: when it counts as down, how the others suspend it, and the slot that it creates later.
 
 use super::world::World;
+use pgaa_core::cluster::record::JoinPhase;
 use pgaa_core::ids::{Lsn, NodeId};
 use pgaa_core::join::{CallError, StepAnswer};
 use pgaa_core::plan::unaware_of;
-use pgaa_core::record::JoinPhase;
 
 /// A member that gives no lease for so long is down, ms.
 const DOWN_AFTER: u64 = 10_000;

@@ -4,15 +4,16 @@ use super::member::server_facts;
 use super::postgres::{Server, Worker};
 use super::wire::{Ask, Said};
 use super::world::{Event, World};
+use pgaa_core::cluster::lifecycle::Stage;
+use pgaa_core::cluster::reachability::Reach;
+use pgaa_core::cluster::record::JoinPhase;
+use pgaa_core::cluster::roster::Roster;
 use pgaa_core::ids::{DataEpoch, Lsn, NodeId, Ordinal};
 use pgaa_core::join::{
     CallError, Forward, JoinFailure, JoinHost, JoinLeaseRequest, JoinProblem, JoinResult,
     LeaseAnswer, MemberStep, OtherMember, ServerFacts, StepAnswer, StepRequest,
 };
-use pgaa_core::lifecycle::Stage;
-use pgaa_core::observed::{Reach, Route};
-use pgaa_core::record::JoinPhase;
-use pgaa_core::roster::Roster;
+use pgaa_core::observed::Route;
 use pgaa_core::time::Mono;
 use rand::RngExt;
 use std::collections::{BTreeMap, BTreeSet};

@@ -3,13 +3,13 @@
 use super::agent::address;
 use super::postgres::{Slot, Subscription, Worker};
 use super::world::{Node, World};
-use pgaa_core::births::FileIdentity;
 use pgaa_core::ids::{Lsn, NodeId, pglogical_node_name};
 use pgaa_core::join::Forward;
 use pgaa_core::observed::{
     AwaitedPosition, Fact, HeartbeatFacts, Link, OrderFacts, PostgresFacts, Route, SlotFacts,
     SubscriptionFacts, TableFacts,
 };
+use pgaa_core::replication::slot_identity::FileIdentity;
 use pgaa_core::time::{Mono, Wall};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

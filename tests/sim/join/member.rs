@@ -4,7 +4,7 @@
 use super::postgres::Change;
 use super::wire::{Ask, Call, Said};
 use super::world::{Event, World};
-use pgaa_core::beats;
+use pgaa_core::cluster::heartbeat_series;
 use pgaa_core::ids::Lsn;
 use pgaa_core::join::{
     CallError, JoinLeaseRequest, Lease, LeaseAnswer, LeaseKind, LeaseVerdict, MemberStep,
@@ -248,7 +248,7 @@ impl World {
         let series = agent.memory.series?;
         let floor = own
             .map_or(0, |r| r.heartbeat)
-            .max(beats::series_floor(series));
+            .max(heartbeat_series::series_floor(series));
         let server = &mut self.nodes[me].server;
         let number = server.beats.get(&me).copied().unwrap_or(0).max(floor) + 1;
         server.write(me, Change::Beat(number), now, flush);

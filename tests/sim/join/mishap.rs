@@ -5,11 +5,11 @@ use super::postgres::Worker;
 use super::schema::FROZEN_POINTS;
 use super::story::{Fault, When, Who};
 use super::world::{Broken, Event, World};
+use pgaa_core::cluster::lifecycle::Stage;
+use pgaa_core::cluster::membership::MemberChange;
+use pgaa_core::cluster::record::JoinPhase;
+use pgaa_core::cluster::roster::{Decree, FoundingMember, Roster, Tombstone};
 use pgaa_core::ids::{ClusterId, LineageId, Ordinal};
-use pgaa_core::lifecycle::Stage;
-use pgaa_core::membership::MemberChange;
-use pgaa_core::record::JoinPhase;
-use pgaa_core::roster::{Decree, FoundingMember, Roster, Tombstone};
 use rand::RngExt;
 use uuid::Uuid;
 

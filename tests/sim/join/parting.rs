@@ -1,7 +1,7 @@
 //! Members that leave, and members that die and are forgotten.
 
 use super::world::{Event, World};
-use pgaa_core::lifecycle::Stage;
+use pgaa_core::cluster::lifecycle::Stage;
 
 /// How long an operator waits before the command is tried again, ms.
 const TRY_AGAIN: u64 = 1_000;

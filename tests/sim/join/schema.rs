@@ -2,8 +2,8 @@
 //! structure here, and schema leases have no election.
 
 use super::world::{Event, World};
+use pgaa_core::cluster::lifecycle::Stage;
 use pgaa_core::join::{CallError, StepAnswer};
-use pgaa_core::lifecycle::Stage;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 

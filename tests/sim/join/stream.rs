@@ -3,9 +3,9 @@
 use super::postgres::{Change, Position, Record, Subscription, Worker};
 use super::relay::Delivery;
 use super::world::{Event, World};
+use pgaa_core::cluster::lifecycle::Stage;
+use pgaa_core::cluster::record::JoinPhase;
 use pgaa_core::join::Forward;
-use pgaa_core::lifecycle::Stage;
-use pgaa_core::record::JoinPhase;
 use rand::RngExt;
 
 /// How long a worker that failed waits, unless it is kicked, ms.

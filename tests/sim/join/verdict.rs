@@ -2,8 +2,8 @@
 
 use super::postgres::{Change, Record, Worker};
 use super::world::{Event, World};
-use pgaa_core::lifecycle::Stage;
-use pgaa_core::record::{EdgeState, JoinPhase};
+use pgaa_core::cluster::lifecycle::Stage;
+use pgaa_core::cluster::record::{EdgeState, JoinPhase};
 use rand::RngExt;
 use std::collections::{BTreeMap, BTreeSet};
 

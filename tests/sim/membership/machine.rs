@@ -4,11 +4,11 @@
 
 use super::record;
 use crate::world::{Program, Turn};
+use pgaa_core::cluster::membership::proposer::{Proposer, ProposerStep};
+use pgaa_core::cluster::membership::voter::{MemberVoterContext, Vote};
+use pgaa_core::cluster::membership::{MemberChange, MemberVerdict, VoteRequest, membership_voters};
+use pgaa_core::cluster::roster::Roster;
 use pgaa_core::ids::{LineageId, NodeId};
-use pgaa_core::membership::proposer::{Proposer, ProposerStep};
-use pgaa_core::membership::voter::{MemberVoterContext, Vote};
-use pgaa_core::membership::{MemberChange, MemberVerdict, VoteRequest, membership_voters};
-use pgaa_core::roster::Roster;
 use pgaa_core::time::Mono;
 use rand::RngExt;
 use std::collections::{BTreeMap, BTreeSet};

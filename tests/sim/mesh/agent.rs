@@ -7,23 +7,23 @@ use super::message::{Body, Message};
 use super::server::Servers;
 use crate::world::{Program, Turn};
 use pgaa_agent::gossip::engine::Engine;
-use pgaa_core::action::Action;
-use pgaa_core::beats;
-use pgaa_core::check::check_plan;
 use pgaa_core::clock::ClockView;
+use pgaa_core::cluster::heartbeat_series;
+use pgaa_core::cluster::lifecycle::{Lifecycle, Stage};
+use pgaa_core::cluster::reachability::Reach;
+use pgaa_core::cluster::record::{Catalog, Endpoints};
+use pgaa_core::cluster::roster::Roster;
+use pgaa_core::cluster::state::NodeState;
 use pgaa_core::founding::{DataHeld, Founding, FoundingQuestion, Hello, StoredFounding};
 use pgaa_core::ids::{ClusterId, DataEpoch, KeyPrint, Name, NodeId};
-use pgaa_core::lifecycle::{Lifecycle, Stage};
-use pgaa_core::memory::Memory;
-use pgaa_core::observed::{Fact, Observed, Reach};
+use pgaa_core::observed::{Fact, Observed};
+use pgaa_core::plan::action::Action;
+use pgaa_core::plan::check::check_plan;
+use pgaa_core::plan::memory::Memory;
 use pgaa_core::plan::{Inputs, Plan, make_plan};
 use pgaa_core::policy::Policy;
-use pgaa_core::publish::{PublishedFacts, Publisher};
+use pgaa_core::reconcile::publish::{PublishedFacts, Publisher};
 use pgaa_core::reconcile::{self, RecordUpdate};
-use pgaa_core::record::Endpoints;
-use pgaa_core::roster::Roster;
-use pgaa_core::state::NodeState;
-use pgaa_core::tables::Catalog;
 use pgaa_core::time::{Mono, Now, Wall};
 use rand::RngExt;
 use std::collections::{BTreeMap, BTreeSet};
@@ -369,7 +369,7 @@ impl Agent {
         };
         let floor = own
             .map_or(0, |r| r.heartbeat)
-            .max(beats::series_floor(series));
+            .max(heartbeat_series::series_floor(series));
         turn.shared.servers.beat(turn.machine, floor, turn.now);
         let joining = |r: &Roster| r.records.values().any(|r| r.state == NodeState::Joining);
         match stage == Stage::Ready && !roster.is_some_and(joining) {

@@ -3,11 +3,11 @@
 
 use super::agent::Agent;
 use crate::world::Turn;
-use pgaa_core::action::Action;
+use pgaa_core::cluster::lifecycle::Stage;
+use pgaa_core::cluster::record::JoinPhase;
 use pgaa_core::ids::{NodeId, pglogical_node_name, subscription_name};
-use pgaa_core::lifecycle::Stage;
+use pgaa_core::plan::action::Action;
 use pgaa_core::reconcile::PlanOutcome;
-use pgaa_core::record::JoinPhase;
 use rand::RngExt;
 use std::collections::BTreeMap;
 

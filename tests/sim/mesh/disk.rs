@@ -6,10 +6,10 @@ use super::story::Story;
 use super::{Agent, agents, befall, unbroken, whole};
 use crate::seeds::{Run, Tally, try_all};
 use crate::world::{Fault, World};
+use pgaa_core::cluster::record::EdgeState;
 use pgaa_core::ids::NodeId;
-use pgaa_core::policy::SlotPolicy;
-use pgaa_core::record::EdgeState;
 use pgaa_core::time::Mono;
+use pgaa_core::wal_guard::SlotPolicy;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 

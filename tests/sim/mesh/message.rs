@@ -1,8 +1,8 @@
 //! What agents say to one another: the founding's questions, enrolment, records, gossip.
 
+use pgaa_core::cluster::roster::Roster;
 use pgaa_core::founding::{Request, Response};
 use pgaa_core::ids::NodeId;
-use pgaa_core::roster::Roster;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::rc::Rc;

@@ -10,7 +10,7 @@ pub mod disk;
 mod stream;
 
 use crate::world::Links;
-use pgaa_core::history::SLIP;
+use pgaa_core::cluster::history::SLIP;
 use pgaa_core::ids::{DataEpoch, Lsn, NodeId};
 use pgaa_core::observed::{
     Fact, HeartbeatFacts, PostgresFacts, SlotFacts, SubscriptionFacts, TableFacts,

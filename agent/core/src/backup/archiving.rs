@@ -6,10 +6,9 @@
 //! backup closes it when the repository is back. The database never stops for its backups.
 
 use super::BackupPolicy;
-use crate::guard;
-use crate::observed::DiskFacts;
-use crate::policy::SlotPolicy;
 use crate::time::Wall;
+use crate::wal_guard;
+use crate::wal_guard::{DiskFacts, SlotPolicy};
 use serde::{Deserialize, Serialize};
 
 /// The `archive_command` that discards WAL. With an empty one, WAL would accumulate.
@@ -155,7 +154,7 @@ pub fn waiting_max(
         budget_bytes: None,
         ..*slots
     };
-    let room = disk.map(|disk| guard::budget_bytes(&of_disk, disk, waiting_bytes));
+    let room = disk.map(|disk| wal_guard::budget_bytes(&of_disk, disk, waiting_bytes));
     match (policy.waiting_bytes_max, room) {
         (Some(wanted), Some(room)) => Some(wanted.min(room)),
         (Some(wanted), None) => Some(wanted),

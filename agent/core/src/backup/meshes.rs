@@ -5,7 +5,6 @@
 
 use super::repository::StanzaContents;
 use crate::ids::{ClusterId, NodeId};
-use crate::roster::Roster;
 use crate::time::Wall;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,21 +29,6 @@ pub struct OwnMesh {
     pub label: MeshLabel,
     /// The members, and the nodes that it has removed.
     pub nodes: BTreeSet<NodeId>,
-}
-
-impl OwnMesh {
-    /// The mesh with this roster.
-    #[must_use]
-    pub fn of(roster: &Roster) -> OwnMesh {
-        let removed = roster.tombstones.keys().copied();
-        OwnMesh {
-            label: MeshLabel {
-                id: roster.decree.cluster,
-                ancestors: roster.decree.ancestors.clone(),
-            },
-            nodes: roster.members().into_iter().chain(removed).collect(),
-        }
-    }
 }
 
 /// The relation of a mesh in the repository to the reader's mesh.

@@ -2,10 +2,10 @@
 
 use super::WorkerFailure;
 use super::remedy::is_transient;
+use crate::finding::{Finding, FindingCode, Health};
 use crate::ids::{Lsn, NodeId};
 use crate::observed::ApplyFailure;
 use crate::schema::order::Diverged;
-use crate::status::{Finding, FindingCode, Health};
 use crate::time::Mono;
 use std::collections::BTreeMap;
 use std::time::Duration;

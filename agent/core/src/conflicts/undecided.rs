@@ -1,10 +1,10 @@
 //! Conflicts that `cluster.conflict_resolution` doesn't leave to the later commit: all nodes have the later row, and
 //! the older one is known to the node that has written the later one.
 
+use crate::finding::{Finding, FindingCode, Health};
 use crate::ids::NodeId;
 use crate::observed::ApplyFailure;
 use crate::rows::RowValues;
-use crate::status::{Finding, FindingCode, Health};
 use crate::verify::Key;
 use serde::{Deserialize, Serialize};
 

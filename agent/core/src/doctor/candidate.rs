@@ -1,8 +1,8 @@
 //! Checks whether a standalone database is fit for a mesh.
 
 use super::{Check, CheckLine, Checkup, DatabaseFacts};
-use crate::guard::format_size;
-use crate::status::Health;
+use crate::finding::Health;
+use crate::wal_guard::format_size;
 
 /// PostgreSQL 15.8 is the first that the agent's sessions work with.
 const VERSION_MIN: u32 = 150_008;

@@ -1,8 +1,9 @@
 //! Checks of what a database holds, in a mesh or not.
 
 use super::{Check, CheckLine};
-use crate::status::Health;
-use crate::unreplicated::{UnreplicatedKind, abbreviate_names};
+use crate::finding::Health;
+use crate::schema::unreplicated::UnreplicatedKind;
+use crate::text::abbreviate_names;
 use serde::Deserialize;
 use std::fmt;
 
@@ -74,7 +75,7 @@ pub struct DatabaseFacts {
     pub sequences: Names,
     /// The sequences whose column is narrower than `bigint`.
     pub narrow_sequences: Names,
-    /// Counted up to one more than [`crate::unreplicated::LARGE_OBJECTS_MAX`].
+    /// Counted up to one more than [`crate::schema::unreplicated::LARGE_OBJECTS_MAX`].
     pub large_objects: u64,
     /// Does the role see the sessions of other roles?
     pub sees_sessions: bool,

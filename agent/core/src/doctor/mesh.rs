@@ -5,14 +5,15 @@ use super::server::compare_settings;
 use super::sites::check_sites;
 use super::{Check, CheckLine, Checkup, DatabaseFacts, ServerFacts};
 use crate::clock::ClockVerdict;
+use crate::cluster::record::EdgeState;
+use crate::cluster::state::NodeState;
 use crate::conflicts::report::{HotSpot, Suggestion};
-use crate::durability::DurabilityPolicy;
-use crate::guard::format_size;
-use crate::record::EdgeState;
-use crate::sizing::Resources;
-use crate::state::NodeState;
-use crate::status::{Finding, FindingCode, Health, StatusReport};
-use crate::unreplicated::UnreplicatedKind;
+use crate::doctor::sizing::Resources;
+use crate::failover::durability::DurabilityPolicy;
+use crate::finding::{Finding, FindingCode, Health};
+use crate::schema::unreplicated::UnreplicatedKind;
+use crate::status::StatusReport;
+use crate::wal_guard::format_size;
 use std::time::Duration;
 
 /// From this many conflicts in a day a table needs one writer.

@@ -7,6 +7,7 @@ mod database;
 mod mesh;
 mod server;
 mod sites;
+pub mod sizing;
 #[cfg(test)]
 mod tests;
 
@@ -15,7 +16,7 @@ pub use database::{DatabaseFacts, Names, OpenTransaction};
 pub use mesh::{MeshFacts, of_mesh, of_witness};
 pub use server::{IdleSlot, ServerFacts};
 
-use crate::status::Health;
+use crate::finding::Health;
 use serde::{Deserialize, Serialize};
 
 /// Version of the JSON document.

@@ -1,9 +1,9 @@
 //! Checks of a server's settings against its machine, its network and its load.
 
 use super::{Check, CheckLine};
-use crate::guard::format_size;
-use crate::sizing::{Resources, SizedParameter, sized_parameters};
-use crate::status::Health;
+use crate::doctor::sizing::{Resources, SizedParameter, sized_parameters};
+use crate::finding::Health;
+use crate::wal_guard::format_size;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 

@@ -1,9 +1,10 @@
 //! Checks what the loss of each site would cost with the present layout.
 
 use super::{Check, CheckLine};
-use crate::durability::DurabilityPolicy;
+use crate::failover::durability::DurabilityPolicy;
+use crate::finding::Health;
 use crate::quorum::is_majority;
-use crate::status::{Health, MemberReport, StatusReport};
+use crate::status::{MemberReport, StatusReport};
 use std::collections::BTreeSet;
 
 /// One line for each site that has a server.

@@ -3,9 +3,9 @@
 use super::machine::{Founding, Promise};
 use super::obstacle::{FoundingObstacle, candidate_rank};
 use super::{Ballot, DataHeld, Hello, Request, Response};
+use crate::cluster::roster::Decree;
 use crate::ids::NodeId;
 use crate::policy::FoundingSet;
-use crate::roster::Decree;
 use crate::time::Mono;
 
 /// Bound on the ballots that are remembered, whatever others say. Forgetting one costs at most a

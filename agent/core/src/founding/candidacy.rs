@@ -4,9 +4,9 @@
 use super::machine::Founding;
 use super::obstacle::FoundingObstacle;
 use super::{Ballot, DataHeld, Hello};
+use crate::cluster::roster::{Decree, FoundingMember};
 use crate::ids::{ClusterId, NodeId, Ordinal};
 use crate::policy::FoundingSet;
-use crate::roster::{Decree, FoundingMember};
 use crate::time::Mono;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

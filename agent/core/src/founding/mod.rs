@@ -29,9 +29,9 @@ pub use machine::{Founding, FoundingQuestion, FoundingStep, Promise, StoredFound
 pub use operator::{OnlyMeRefused, ReleaseRefused, Released};
 pub use standing::FoundingStage;
 
+use crate::cluster::record::Endpoints;
+use crate::cluster::roster::Decree;
 use crate::ids::{ClusterId, DataEpoch, Name, NodeId};
-use crate::record::Endpoints;
-use crate::roster::Decree;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 

@@ -6,10 +6,10 @@
 use super::book::{FoundingBook, both_hold_rows, same_system};
 use super::machine::Founding;
 use super::{DataHeld, Hello};
+use crate::cluster::roster::Decree;
+use crate::finding::WaitingOn;
 use crate::ids::{ClusterId, NodeId};
 use crate::policy::FoundingSet;
-use crate::roster::Decree;
-use crate::status::WaitingOn;
 use crate::time::Mono;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;

@@ -3,9 +3,9 @@
 use super::DataHeld;
 use super::machine::Founding;
 use super::obstacle::FoundingObstacle;
+use crate::cluster::roster::Decree;
+use crate::finding::WaitingOn;
 use crate::ids::{ClusterId, NodeId};
-use crate::roster::Decree;
-use crate::status::WaitingOn;
 use crate::time::Mono;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

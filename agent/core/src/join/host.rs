@@ -2,11 +2,11 @@
 
 use super::JoinFailure;
 use super::preflight::{JoinProblem, ServerFacts};
+use crate::cluster::lifecycle::Stage;
+use crate::cluster::reachability::Reach;
+use crate::cluster::record::{JoinPhase, NodeRecord};
+use crate::cluster::roster::Roster;
 use crate::ids::{DataEpoch, Lsn, NodeId, Ordinal};
-use crate::lifecycle::Stage;
-use crate::observed::Reach;
-use crate::record::{JoinPhase, NodeRecord};
-use crate::roster::Roster;
 use crate::time::Mono;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

@@ -3,10 +3,10 @@
 //! Pure: the member stores what [`Lease::after_grant`] returns before it answers.
 
 use super::host::{JoinLeaseRequest, LeaseKind, LeaseVerdict, StepRequest};
+use crate::cluster::lifecycle::Stage;
+use crate::cluster::record::JoinPhase;
+use crate::cluster::roster::Roster;
 use crate::ids::NodeId;
-use crate::lifecycle::Stage;
-use crate::record::JoinPhase;
-use crate::roster::Roster;
 use crate::time::Wall;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;

@@ -6,13 +6,13 @@ use super::host::{
     StepAnswer,
 };
 use super::{JoinFailure, JoinPreparation, StepRequest};
+use crate::cluster::membership::membership_voters;
+use crate::cluster::record::{JoinPhase, NodeRecord};
+use crate::cluster::roster::Roster;
+use crate::cluster::state::NodeState;
+use crate::cluster::versions::knows_quorum;
 use crate::ids::{NodeId, Ordinal};
-use crate::membership::membership_voters;
 use crate::quorum::is_majority;
-use crate::record::{JoinPhase, NodeRecord};
-use crate::roster::Roster;
-use crate::state::NodeState;
-use crate::upgrade::knows_quorum;
 use futures_util::future::try_join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

@@ -21,13 +21,13 @@ pub use lease::{Lease, RequesterState, StepRefusal};
 pub use preflight::{JoinProblem, ServerFacts, find_problems, find_remarks};
 pub use resync::UNSENT;
 
+use crate::cluster::lifecycle::Stage;
+use crate::cluster::reachability::Reach;
+use crate::cluster::record::{EdgeState, JoinPhase, NodeRecord};
+use crate::cluster::roster::Roster;
+use crate::cluster::state::NodeState;
+use crate::cluster::versions::knows_quorum;
 use crate::ids::{NodeId, subscription_name};
-use crate::lifecycle::Stage;
-use crate::observed::Reach;
-use crate::record::{EdgeState, JoinPhase, NodeRecord};
-use crate::roster::Roster;
-use crate::state::NodeState;
-use crate::upgrade::knows_quorum;
 use futures_util::future::{try_join, try_join_all};
 use leases::HeldLeases;
 use std::fmt;
@@ -483,7 +483,7 @@ fn choose_source<H: JoinHost>(
     let (reach, roster) = (host.reach(), host.roster()?);
     yield_to_refused(host, &roster)?;
     // Changes of a removed node that arrive there after the hand-over would never reach this node.
-    if let Some((member, gone)) = crate::plan::follower_of_removed(&roster) {
+    if let Some((member, gone)) = crate::cluster::roster::follower_of_removed(&roster) {
         let (member, gone) = (roster.name_of(member), roster.name_of(gone));
         return Err(JoinFailure(format!(
             "{member} still subscribes to {gone}, which was removed"

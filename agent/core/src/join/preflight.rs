@@ -3,7 +3,7 @@
 use super::JoinFailure;
 use super::host::{JoinHost, MemberStep, OtherMember, StepAnswer};
 use super::leases::HeldLeases;
-use crate::untrusted;
+use crate::schema::untrusted;
 use futures_util::future::{try_join, try_join_all};
 use std::collections::BTreeSet;
 

@@ -7,8 +7,8 @@
 use super::host::{JoinHost, MemberStep, OtherMember, StepAnswer};
 use super::leases::HeldLeases;
 use super::{JoinFailure, choose_source, participating_members, preflight};
+use crate::cluster::record::JoinPhase;
 use crate::ids::{Lsn, subscription_name};
-use crate::record::JoinPhase;
 use std::time::Duration;
 
 /// How long changes of this node may take to arrive on a member. Applications can't write here

@@ -1,10 +1,10 @@
 //! Explains in `status` what will happen to an unreachable member.
 
 use super::{View, reach_of, slots};
+use crate::cluster::reachability::Reach;
+use crate::finding::{Finding, FindingCode, Health};
 use crate::ids::NodeId;
-use crate::observed::Reach;
 use crate::quorum::is_majority;
-use crate::status::{Finding, FindingCode, Health};
 
 pub(super) fn absence_finding(view: &View<'_>, member: NodeId) -> Finding {
     let name = view.roster.name_of(member);

@@ -6,13 +6,13 @@ use crate::clock::consensus::{Consensus, MeasuredClock, excessive_skew_us, find_
 use crate::clock::distrust::{Pair, ordered_pair};
 use crate::clock::interval::Interval;
 use crate::clock::{ClockCause, ClockReading, ClockSource, ClockVerdict, PairReading};
+use crate::cluster::lifecycle::Stage;
+use crate::cluster::reachability::Reach;
+use crate::cluster::record::{JoinPhase, NodeRecord};
+use crate::cluster::roster::Roster;
+use crate::finding::{Finding, FindingCode, Health};
 use crate::ids::NodeId;
 use crate::join::takes_part;
-use crate::lifecycle::Stage;
-use crate::observed::Reach;
-use crate::record::{JoinPhase, NodeRecord};
-use crate::roster::Roster;
-use crate::status::{Finding, FindingCode, Health};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

@@ -5,16 +5,17 @@ use super::late::is_pending;
 use super::relays::Inbound;
 use super::resync::{Loss, assess_loss, diverged_end, has_diverged};
 use super::{HEARTBEAT_FRESH, Inputs, Plan, View, reach_of, spools};
-use crate::action::Action;
-use crate::beats;
+use crate::cluster::heartbeat_series;
+use crate::cluster::lifecycle::Stage;
+use crate::cluster::reachability::Reach;
+use crate::cluster::record::{EdgeReport, EdgeState, JoinPhase, NodeRecord};
+use crate::cluster::roster::Roster;
+use crate::cluster::state::NodeState;
+use crate::finding::{Finding, FindingCode, Health, WaitingOn};
 use crate::ids::{DataEpoch, Lsn, NodeId, subscription_name};
-use crate::lifecycle::Stage;
-use crate::observed::{OrderFacts, PostgresFacts, Reach, Route, SubscriptionFacts};
-use crate::record::{EdgeReport, EdgeState, JoinPhase, NodeRecord};
-use crate::roster::Roster;
+use crate::observed::{OrderFacts, PostgresFacts, Route, SubscriptionFacts};
+use crate::plan::action::Action;
 use crate::schema::order::Diverged;
-use crate::state::NodeState;
-use crate::status::{Finding, FindingCode, Health, WaitingOn};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -358,8 +359,9 @@ fn edge_report(inputs: &Inputs<'_>, record: &NodeRecord) -> EdgeReport {
     let facts = subscription.map(|(_, facts)| facts);
     let slot_there = record.slots_for.contains(&inputs.me);
     // Else the provider's word of its slots is another by now.
-    let vouched =
-        heartbeat.is_none_or(|h| beats::series_of(h.number) <= beats::series_of(record.heartbeat));
+    let vouched = heartbeat.is_none_or(|h| {
+        heartbeat_series::series_of(h.number) <= heartbeat_series::series_of(record.heartbeat)
+    });
     let beats = HeartbeatEvidence { fresh, vouched };
     let (state, detail) = match has_diverged(inputs, record) {
         true => (

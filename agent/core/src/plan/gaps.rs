@@ -1,8 +1,8 @@
 //! Edges whose slots another reader has advanced. A peer relays what is missing, or else this node is resynchronised.
 
 use super::Inputs;
+use crate::cluster::record::EdgeState;
 use crate::observed::PostgresFacts;
-use crate::record::EdgeState;
 use std::time::Duration;
 
 /// How long a relay may fail to advance before the gap counts as lost.

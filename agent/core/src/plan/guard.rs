@@ -1,14 +1,15 @@
 //! Guards the disk against slots: reports their retained WAL, and drops one when the disk is about to fill. The
-//! arithmetic is in [`crate::guard`].
+//! arithmetic is in [`crate::wal_guard`].
 
 use super::slots::slot_of;
 use super::{Inputs, Plan, View};
-use crate::action::Action;
-use crate::guard::{self, RetentionLevel, SlotEvaluation, format_size};
+use crate::cluster::reachability::Reach;
+use crate::cluster::roster::Roster;
+use crate::finding::{Finding, FindingCode, Health};
 use crate::ids::{Lsn, NodeId};
-use crate::observed::{DiskFacts, Fact, Reach};
-use crate::roster::Roster;
-use crate::status::{Finding, FindingCode, Health};
+use crate::observed::Fact;
+use crate::plan::action::Action;
+use crate::wal_guard::{self, DiskFacts, RetentionLevel, SlotEvaluation, format_size};
 use std::time::Duration;
 
 /// The pause after a slot is dropped, because the freed space shows late.
@@ -41,8 +42,9 @@ pub fn retained_wal(inputs: &Inputs<'_>) -> Vec<RetainedWal> {
         let slot = slot_of(&view, (subscriber, epoch))?;
         let facts = view.postgres.slots.get(slot)?;
         let growth = inputs.memory.growth.get(slot);
-        let rate = growth.and_then(guard::Growth::bytes_per_s);
-        let judged = guard::evaluate_slot(&inputs.policy.slots, disk, facts.retained_bytes, rate);
+        let rate = growth.and_then(wal_guard::Growth::bytes_per_s);
+        let judged =
+            wal_guard::evaluate_slot(&inputs.policy.slots, disk, facts.retained_bytes, rate);
         Some(RetainedWal {
             slot: slot.clone(),
             subscriber,
@@ -163,9 +165,9 @@ fn plan_backstop(view: &View<'_>, plan: &mut Plan) {
     else {
         return;
     };
-    let wanted = guard::backstop_limit_bytes(&inputs.policy.slots, disk);
+    let wanted = wal_guard::backstop_limit_bytes(&inputs.policy.slots, disk);
     let rested = |at| inputs.now.since(at) >= WRITE_PAUSE;
-    if guard::is_backstop_outdated(have, wanted)
+    if wal_guard::is_backstop_outdated(have, wanted)
         && inputs.memory.settings_written.is_none_or(rested)
     {
         plan.actions.push(Action::WriteSettings);

@@ -1,14 +1,14 @@
 //! Databases that were rolled back: nothing is taken from them, and this node, when it is one,
-//! sets itself apart. What was seen of whom is in [`crate::history`].
+//! sets itself apart. What was seen of whom is in [`crate::cluster::history`].
 
 use super::{Inputs, Plan, View, guard};
-use crate::action::Action;
-use crate::history::RolledBack;
+use crate::cluster::history::RolledBack;
+use crate::cluster::lifecycle::Stage;
+use crate::cluster::record::{EdgeState, NodeRecord};
+use crate::cluster::state::NodeState;
+use crate::finding::WaitingOn;
 use crate::ids::Lsn;
-use crate::lifecycle::Stage;
-use crate::record::{EdgeState, NodeRecord};
-use crate::state::NodeState;
-use crate::status::WaitingOn;
+use crate::plan::action::Action;
 
 /// The reason to quarantine this node, if any: its own earlier record, or others, have seen more of its database than
 /// it shows.

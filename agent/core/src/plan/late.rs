@@ -3,11 +3,11 @@
 use super::edges::subscription_to;
 use super::slots::slot_of;
 use super::{Inputs, Plan, View};
-use crate::action::Action;
+use crate::cluster::lifecycle::Stage;
+use crate::cluster::record::{EdgeState, JoinPhase, LateEdges, NodeRecord};
+use crate::cluster::roster::Roster;
 use crate::ids::{NodeId, subscription_name};
-use crate::lifecycle::Stage;
-use crate::record::{EdgeState, JoinPhase, LateEdges, NodeRecord};
-use crate::roster::Roster;
+use crate::plan::action::Action;
 use std::collections::BTreeSet;
 
 /// The late edges for this node's record.

@@ -4,23 +4,28 @@
 //! early end says what it waits for, because that is what `status` prints.
 
 mod absence;
+pub mod action;
+pub mod check;
 pub mod clock;
 mod edges;
 mod gaps;
 mod guard;
 mod history;
 mod late;
+pub mod memory;
 mod outbound;
 mod readers;
 mod readiness;
 mod relays;
 mod removed;
 mod resync;
+pub mod roles;
 mod settings;
 mod slots;
 mod spools;
 #[cfg(test)]
 mod tests;
+pub mod upgrade;
 mod witness;
 
 pub use edges::{awaits_joiner, desired_providers, edge_reports, recorded_edges};
@@ -28,21 +33,22 @@ pub use guard::{RetainedWal, retained_wal, to_give_up};
 pub use history::rolled_back;
 pub use late::{late_edges, suspended_members, unaware_of};
 pub use readiness::{slots_for, state_of};
-pub use removed::follower_of_removed;
 pub use resync::resync_wanted;
 
-use crate::action::Action;
+use crate::cluster::lifecycle::{Lifecycle, Stage};
+use crate::cluster::reachability::Reach;
+use crate::cluster::record::Catalog;
+use crate::cluster::roster::Roster;
+use crate::finding::{Finding, FindingCode, Health, WaitingOn};
 use crate::ids::{DataEpoch, NodeId};
-use crate::lifecycle::{Lifecycle, Stage};
-use crate::memory::Memory;
-use crate::observed::{Fact, Observed, PostgresFacts, Reach};
+use crate::observed::{Fact, Observed, PostgresFacts};
+use crate::plan::action::Action;
+use crate::plan::memory::Memory;
 use crate::policy::Policy;
-use crate::roles;
-use crate::roster::Roster;
-use crate::status::{Finding, FindingCode, Health, TablesReport, WaitingOn};
-use crate::tables::{self, Catalog};
+use crate::replication::tables;
+use crate::replication::tables::TablesReport;
+use crate::schema::untrusted;
 use crate::time::Mono;
-use crate::untrusted;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -279,7 +285,7 @@ fn tables_into_set(view: &View<'_>, plan: &mut Plan) {
     let triggers = tables::judge_triggers(&view.postgres.replica_triggers);
     plan.findings.extend(triggers);
     plan.findings
-        .extend(crate::upgrade::upgrade_finding(view.inputs));
+        .extend(crate::plan::upgrade::upgrade_finding(view.inputs));
     // An outdated member doesn't subscribe to tables without a primary key.
     if view.inputs.lifecycle.stage == Stage::Ready && !view.postgres.awaits_upgrade {
         let send_existing = !view.postgres.slots.is_empty();

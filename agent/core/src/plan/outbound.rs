@@ -1,11 +1,11 @@
 //! A node that takes writes, although they reach none of the members that answer.
 
 use super::{Plan, View, reach_of};
-use crate::lifecycle::Stage;
-use crate::observed::Reach;
-use crate::record::NodeRecord;
-use crate::state::NodeState;
-use crate::status::{Finding, FindingCode, Health};
+use crate::cluster::lifecycle::Stage;
+use crate::cluster::reachability::Reach;
+use crate::cluster::record::NodeRecord;
+use crate::cluster::state::NodeState;
+use crate::finding::{Finding, FindingCode, Health};
 use std::time::Duration;
 
 /// A restart of a stream, or the start of a relay, takes less.

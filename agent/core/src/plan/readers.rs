@@ -2,10 +2,10 @@
 //! are retains its WAL for them, and its operator may be the one who can help.
 
 use super::{Plan, View, reach_of};
+use crate::cluster::reachability::Reach;
+use crate::cluster::record::{EdgeReport, EdgeState, NodeRecord};
+use crate::finding::{Finding, FindingCode, Health};
 use crate::ids::NodeId;
-use crate::observed::Reach;
-use crate::record::{EdgeReport, EdgeState, NodeRecord};
-use crate::status::{Finding, FindingCode, Health};
 
 /// Findings about members that can't apply the changes of others. What a member said last that doesn't
 /// answer is no news.

@@ -4,14 +4,15 @@ use super::clock::{self, ClockBlock};
 use super::resync::{Loss, assess_loss};
 use super::slots::{SlotView, slot_holders};
 use super::{Inputs, Plan, View, edge_reports};
-use crate::action::Action;
+use crate::cluster::lifecycle::Stage;
+use crate::cluster::reachability::Reach;
+use crate::cluster::record::{EdgeState, JoinPhase};
+use crate::cluster::state::NodeState;
+use crate::finding::WaitingOn;
 use crate::ids::NodeId;
-use crate::lifecycle::Stage;
-use crate::observed::{Fact, Reach};
+use crate::observed::Fact;
+use crate::plan::action::Action;
 use crate::quorum::is_majority;
-use crate::record::{EdgeState, JoinPhase};
-use crate::state::NodeState;
-use crate::status::WaitingOn;
 use std::collections::BTreeSet;
 
 /// The state of this node, as its record and `status` show it, and why.

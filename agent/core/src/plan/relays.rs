@@ -1,15 +1,15 @@
-//! Starts, moves and ends the relay that [`crate::relay`] chooses, and reports edges that wait or are relayed.
+//! Starts, moves and ends the relay that [`crate::replication::relay`] chooses, and reports edges that wait or are relayed.
 
 use super::history::distrust_reason;
 use super::resync::diverged_end;
 use super::{Plan, View, spools};
-use crate::action::Action;
+use crate::cluster::lifecycle::Stage;
+use crate::cluster::record::JoinPhase;
+use crate::finding::{Finding, FindingCode, Health, WaitingOn};
 use crate::ids::{NodeId, pglogical_node_name};
-use crate::lifecycle::Stage;
 use crate::observed::{Link, Route, SubscriptionFacts};
-use crate::record::JoinPhase;
-use crate::relay::{self, Relay, STILL, Stream, Streams, Supply, Wait};
-use crate::status::{Finding, FindingCode, Health, WaitingOn};
+use crate::plan::action::Action;
+use crate::replication::relay::{self, Relay, STILL, Stream, Streams, Supply, Wait};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

@@ -3,15 +3,16 @@
 
 use super::relays::Inbound;
 use super::{Inputs, Plan, View, reach_of, spools};
-use crate::action::Action;
+use crate::cluster::lifecycle::Stage;
+use crate::cluster::reachability::Reach;
+use crate::cluster::record::{EdgeReport, EdgeState, NodeRecord};
+use crate::cluster::roster::{Tombstone, may_still_apply};
+use crate::cluster::state::NodeState;
+use crate::finding::{Finding, FindingCode, Health};
 use crate::ids::{Lsn, NodeId, pglogical_node_name};
-use crate::lifecycle::Stage;
-use crate::observed::{PostgresFacts, Reach, SubscriptionFacts};
-use crate::record::{EdgeReport, EdgeState, NodeRecord};
-use crate::relay::Supply;
-use crate::roster::{Roster, Tombstone};
-use crate::state::NodeState;
-use crate::status::{Finding, FindingCode, Health};
+use crate::observed::{PostgresFacts, SubscriptionFacts};
+use crate::plan::action::Action;
+use crate::replication::relay::Supply;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -178,25 +179,6 @@ fn compare_once(me: NodeId, followers: &[&NodeRecord]) -> CleanupDuty {
         (false, true) => CleanupDuty::Drop,
         (false, false) => CleanupDuty::Await,
     }
-}
-
-/// May something of this node that is gone still be applied at the member of this record, which
-/// has to be the same as the others?
-fn may_still_apply(record: &NodeRecord, gone: NodeId) -> bool {
-    // One that doesn't know yet that it is gone says so of an ordinary edge.
-    let edge = record.edges.get(&gone);
-    record.is_compared() && edge.is_some_and(|edge| edge.state != EdgeState::Missing)
-}
-
-/// A member that still subscribes to a node that is gone, and that node.
-#[must_use]
-pub fn follower_of_removed(roster: &Roster) -> Option<(NodeId, NodeId)> {
-    let pairs = roster.tombstones.keys().flat_map(|gone| {
-        let records = roster.records.values();
-        records.map(move |record| (record, *gone))
-    });
-    let mut found = pairs.filter(|(record, gone)| may_still_apply(record, *gone));
-    found.next().map(|(record, gone)| (record.node, gone))
 }
 
 /// The edges from removed nodes for this node's record, until they are dropped. `Disabled` promises that the position

@@ -3,13 +3,13 @@
 
 use super::slots::{SlotView, slot_holders};
 use super::{Inputs, Plan, View, edge_reports};
+use crate::cluster::lifecycle::Stage;
+use crate::cluster::reachability::Reach;
+use crate::cluster::record::{EdgeState, NodeRecord};
+use crate::finding::{Finding, FindingCode, Health};
 use crate::ids::NodeId;
 use crate::join::{UNSENT, has_all_changes, refused_member, takes_part};
-use crate::lifecycle::Stage;
-use crate::observed::Reach;
-use crate::record::{EdgeState, NodeRecord};
 use crate::schema::order::Diverged;
-use crate::status::{Finding, FindingCode, Health};
 use std::collections::BTreeSet;
 
 /// The gaps on this node's edges.

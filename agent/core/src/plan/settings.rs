@@ -1,10 +1,10 @@
 //! The server's settings: those that are wrong now, those that would be after a restart, and restarts that are due.
 
 use super::{Inputs, Plan};
-use crate::action::Action;
+use crate::finding::{Finding, FindingCode, Health};
+use crate::observed::server_module::{self, LIBRARIES};
 use crate::observed::{PostgresFacts, SettingDrift, StartObstacle};
-use crate::server_module::{self, LIBRARIES};
-use crate::status::{Finding, FindingCode, Health};
+use crate::plan::action::Action;
 
 pub(super) fn check_settings(inputs: &Inputs<'_>, postgres: &PostgresFacts, plan: &mut Plan) {
     if postgres.in_recovery {

@@ -2,12 +2,13 @@
 //! no writes, and only dropped when its subscriber is gone for good.
 
 use super::{Inputs, Plan, View};
-use crate::action::Action;
+use crate::cluster::lifecycle::Stage;
+use crate::cluster::reachability::Reach;
+use crate::cluster::record::{EdgeState, JoinPhase, NodeRecord};
+use crate::finding::{Finding, FindingCode, Health};
 use crate::ids::{DataEpoch, NodeId, pglogical_node_name, subscription_name};
-use crate::lifecycle::Stage;
-use crate::observed::{Reach, SlotFacts};
-use crate::record::{EdgeState, JoinPhase, NodeRecord};
-use crate::status::{Finding, FindingCode, Health};
+use crate::observed::SlotFacts;
+use crate::plan::action::Action;
 use crate::time::Mono;
 use std::time::Duration;
 
@@ -127,7 +128,7 @@ pub(super) fn add_findings(view: &View<'_>, plan: &mut Plan) {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct SlotView<'a> {
     pub(crate) me: (NodeId, DataEpoch),
-    pub(crate) roster: &'a crate::roster::Roster,
+    pub(crate) roster: &'a crate::cluster::roster::Roster,
     pub(crate) postgres: &'a crate::observed::PostgresFacts,
 }
 
@@ -196,7 +197,7 @@ pub(super) fn is_lost(view: &View<'_>, member: NodeId) -> bool {
         .roster
         .records
         .get(&member)
-        .filter(|it| it.state == crate::state::NodeState::Ready);
+        .filter(|it| it.state == crate::cluster::state::NodeState::Ready);
     let slot = record.and_then(|it| slot_of(view, (member, it.epoch)));
     slot.is_some_and(|name| {
         view.postgres

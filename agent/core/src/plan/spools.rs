@@ -4,13 +4,13 @@
 use super::history::distrust_reason;
 use super::relays::Inbound;
 use super::{HEARTBEAT_FRESH, Plan, View};
-use crate::action::Action;
-use crate::guard::format_size;
+use crate::cluster::lifecycle::Stage;
+use crate::cluster::record::SpoolReport;
+use crate::finding::{Finding, FindingCode, Health};
 use crate::ids::NodeId;
-use crate::lifecycle::Stage;
 use crate::observed::{ReceiverFacts, Route, SubscriptionFacts};
-use crate::record::SpoolReport;
-use crate::status::{Finding, FindingCode, Health};
+use crate::plan::action::Action;
+use crate::wal_guard::format_size;
 
 /// Has the spool changes that this node has to apply?
 pub(super) fn must_drain(view: &View<'_>, provider: NodeId, facts: &SubscriptionFacts) -> bool {

@@ -11,11 +11,12 @@ mod resync;
 mod roles;
 
 use super::*;
-use crate::action::Action;
+use crate::cluster::reachability::Reach;
+use crate::cluster::record::{EdgeState, JoinPhase};
+use crate::cluster::state::NodeState;
 use crate::ids::subscription_name;
-use crate::observed::{HeartbeatFacts, Reach, TableFacts};
-use crate::record::{EdgeState, JoinPhase};
-use crate::state::NodeState;
+use crate::observed::{HeartbeatFacts, TableFacts};
+use crate::plan::action::Action;
 use crate::time::Wall;
 use fixture::{NOW, World, epoch, link, node, pglogical_name, record};
 use std::collections::BTreeSet;

@@ -1,12 +1,12 @@
 //! The plan of a witness, which has no server, and what all nodes report about one.
 
 use super::{Inputs, Plan, reach_of};
-use crate::action::Action;
-use crate::lifecycle::Stage;
-use crate::observed::Reach;
-use crate::record::JoinPhase;
-use crate::status::{Finding, FindingCode, Health, WaitingOn};
-use crate::upgrade::witness_obstacle;
+use crate::cluster::lifecycle::Stage;
+use crate::cluster::reachability::Reach;
+use crate::cluster::record::JoinPhase;
+use crate::cluster::versions::witness_obstacle;
+use crate::finding::{Finding, FindingCode, Health, WaitingOn};
+use crate::plan::action::Action;
 
 pub(super) fn advance_stage(inputs: &Inputs<'_>, plan: &mut Plan) {
     let Some(roster) = inputs

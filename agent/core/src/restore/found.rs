@@ -6,7 +6,7 @@
 //! mesh by accident.
 
 use super::Target;
-use crate::mesh_config::MeshConfig;
+use crate::cluster::mesh_config::MeshConfig;
 use serde::{Deserialize, Serialize};
 
 /// One step. Each can be repeated, and is skipped when it was done.

@@ -35,7 +35,7 @@ pub use row_change::row_change;
 pub use rule::{Reason, RowResolution, resolve_row};
 
 use crate::ids::NodeId;
-use crate::status::TablesReport;
+use crate::replication::tables::TablesReport;
 use crate::verify::{Key, RowHash};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

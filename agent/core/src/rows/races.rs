@@ -3,8 +3,8 @@
 //!
 //! Must not know how anomalies are counted, or how deletes are read.
 
+use crate::cluster::roster::Roster;
 use crate::ids::{Lsn, NodeId};
-use crate::roster::Roster;
 use crate::time::Mono;
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -10,10 +10,10 @@ pub mod voter;
 #[cfg(test)]
 mod tests;
 
+use crate::cluster::record::{JoinPhase, NodeRecord};
+use crate::cluster::roster::Roster;
+use crate::cluster::state::NodeState;
 use crate::ids::{NodeId, Ordinal};
-use crate::record::{JoinPhase, NodeRecord};
-use crate::roster::Roster;
-use crate::state::NodeState;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;

@@ -2,3 +2,5 @@
 
 pub mod lease;
 pub mod order;
+pub mod unreplicated;
+pub mod untrusted;

@@ -2,7 +2,8 @@
 //!
 //! Findings of other versions arrive as text, so the nodes that one is about are recognised by their names.
 
-use super::{Finding, FindingCode as Code, Health, StatusReport, shared};
+use crate::finding::{Finding, FindingCode as Code, Health};
+use crate::status::{StatusReport, shared};
 use std::cmp::Reverse;
 
 /// A finding, and those that end with it.

@@ -1,7 +1,8 @@
 //! Selects the findings that a node shares, and presents those of others.
 
-use super::{Finding, FindingCode, Health, MemberReport, StatusReport};
-use crate::state::NodeState;
+use crate::cluster::state::NodeState;
+use crate::finding::{Finding, FindingCode, Health};
+use crate::status::{MemberReport, StatusReport};
 
 /// The maximum number of findings in a record. The worst come first.
 pub const SHARED_MAX: usize = 8;

@@ -310,7 +310,7 @@ fn version_letters(held: &super::HashesByNode) -> Vec<Option<char>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::unreplicated::{Unreplicated, UnreplicatedKind};
+    use crate::schema::unreplicated::{Unreplicated, UnreplicatedKind};
 
     #[test]
     fn equal_rows_have_the_same_letter() {

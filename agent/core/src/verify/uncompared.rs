@@ -2,8 +2,8 @@
 //!
 //! Must not know how it is found.
 
-use crate::status::TableWaiting;
-use crate::unreplicated::{Unreplicated, UnreplicatedKind};
+use crate::replication::tables::TableWaiting;
+use crate::schema::unreplicated::{Unreplicated, UnreplicatedKind};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -3,8 +3,9 @@
 
 use super::{Align, Page, Table, Tint, status, words};
 use pgaa_core::clock::{ClockSource, ClockVerdict};
+use pgaa_core::finding::Finding;
 use pgaa_core::ids::NodeId;
-use pgaa_core::status::{ClockRow, Finding, MemberReport, StatusReport};
+use pgaa_core::status::{ClockRow, MemberReport, StatusReport};
 use std::collections::BTreeMap;
 
 /// The narrowest a column of the matrix gets, with its gap, so that no number is cut.

@@ -7,16 +7,19 @@ use pgaa_core::backup::repository::{
 };
 use pgaa_core::backup::{BackupKind, Stanza};
 use pgaa_core::clock::{ClockCause, ClockReading, ClockSource, ClockVerdict};
+use pgaa_core::cluster::reachability::Reach;
+use pgaa_core::cluster::record::{EdgeState, Endpoints, JoinPhase, Versions};
+use pgaa_core::cluster::state::NodeState;
 use pgaa_core::conflicts::report::ConflictsReport;
+use pgaa_core::finding::FindingCode;
+use pgaa_core::finding::{Finding, Health, WaitingOn};
 use pgaa_core::ids::{ClusterId, Lsn, NodeId, Ordinal};
-use pgaa_core::observed::{Reach, SettingDrift};
-use pgaa_core::record::{EdgeState, Endpoints, JoinPhase, Versions};
+use pgaa_core::observed::SettingDrift;
+use pgaa_core::replication::tables::{TableWaiting, TablesReport};
 use pgaa_core::rows::RowsView;
-use pgaa_core::state::NodeState;
-use pgaa_core::status::FindingCode;
+use pgaa_core::schema::unreplicated::{Unreplicated, UnreplicatedKind};
 use pgaa_core::status::*;
 use pgaa_core::time::Wall;
-use pgaa_core::unreplicated::{Unreplicated, UnreplicatedKind};
 use uuid::Uuid;
 
 /// 2026-11-21 00:38:09 UTC.
@@ -188,7 +191,7 @@ pub fn mesh() -> StatusReport {
             site: None,
         },
         durability: None,
-        flow: pgaa_core::flow::FlowReport::default(),
+        flow: pgaa_core::replication::flow::FlowReport::default(),
         members: vec![
             member(1, NodeState::Ready, Reach::Up, 0),
             member(2, NodeState::Ready, Reach::Up, 3_000),
@@ -356,7 +359,7 @@ pub fn forming() -> StatusReport {
         node: local(),
         home: HomeReport::default(),
         durability: None,
-        flow: pgaa_core::flow::FlowReport::default(),
+        flow: pgaa_core::replication::flow::FlowReport::default(),
         members: vec![],
         edges: vec![],
         clock: ClocksReport::default(),

@@ -2,8 +2,8 @@
 
 use super::{Align, Page, Table, Tint, words};
 use pgaa_core::clock::ClockVerdict;
-use pgaa_core::observed::Reach;
-use pgaa_core::state::NodeState;
+use pgaa_core::cluster::reachability::Reach;
+use pgaa_core::cluster::state::NodeState;
 use pgaa_core::status::{MemberReport, StatusReport};
 
 /// A record older than this is no news of the node, ms: records travel at least every 30 s.

@@ -1,9 +1,9 @@
 //! The whole status on a page.
 
 use super::{Page, Tint, backup, conflicts, members, proof, topology, unreplicated, words};
+use pgaa_core::finding::{Finding, FindingCode, Health};
 use pgaa_core::status::causes::{self, Cause};
-use pgaa_core::status::{EnforcedFor, FindingCode};
-use pgaa_core::status::{Finding, Health, LocalReport, Progress, StatusReport, shared};
+use pgaa_core::status::{EnforcedFor, LocalReport, Progress, StatusReport, shared};
 use pgaa_core::text::count_noun;
 
 /// With more nodes than this the matrix would crowd out everything else; `topology` has it.

@@ -1,9 +1,9 @@
 //! The matrix of edges: rows are subscribers, columns providers.
 
 use super::{Align, Page, Table, Tint, words};
+use pgaa_core::cluster::reachability::Reach;
+use pgaa_core::cluster::record::EdgeState;
 use pgaa_core::ids::NodeId;
-use pgaa_core::observed::Reach;
-use pgaa_core::record::EdgeState;
 use pgaa_core::status::{EdgeRow, MemberReport, StatusReport};
 use std::collections::BTreeMap;
 

@@ -1,7 +1,8 @@
 //! Renders the objects that aren't replicated, and so never compared.
 
 use super::{Page, Tint};
-use pgaa_core::unreplicated::{Unreplicated, UnreplicatedKind, abbreviate_names};
+use pgaa_core::schema::unreplicated::{Unreplicated, UnreplicatedKind};
+use pgaa_core::text::abbreviate_names;
 use pgaa_core::verify::{Uncompared, UncomparedReport};
 
 /// Names of one kind that `status` shows, and that `verify` does.

@@ -2,7 +2,7 @@
 
 use crate::config::fragment::parameter_name;
 use crate::config::sources::Merged;
-use pgaa_core::mesh_config::MeshConfig;
+use pgaa_core::cluster::mesh_config::MeshConfig;
 use std::collections::BTreeSet;
 
 /// For the administrator. Where the mesh has no value, that of `files` counts.
@@ -55,7 +55,7 @@ fn difference_lines(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use pgaa_core::mesh_config::{MeshFile, SecretText};
+    use pgaa_core::cluster::mesh_config::{MeshFile, SecretText};
     use std::path::Path;
 
     fn config(version: u64, values: &[(&str, &str)]) -> MeshConfig {

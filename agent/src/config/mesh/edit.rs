@@ -5,7 +5,7 @@ use crate::config::keys::{self, ConfigKey, KeyKind, PARAMETERS};
 use crate::config::problem::{ConfigError, ConfigProblem, SettingOrigin};
 use crate::config::show::{to_toml, toml_key};
 use crate::config::sources::Merged;
-use pgaa_core::mesh_config::{MeshConfig, MeshFile, SecretText};
+use pgaa_core::cluster::mesh_config::{MeshConfig, MeshFile, SecretText};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt::Write;

@@ -2,7 +2,7 @@
 
 use super::public_value;
 use crate::config::Loaded;
-use pgaa_core::mesh_config::MeshConfig;
+use pgaa_core::cluster::mesh_config::MeshConfig;
 
 /// The new machines have found the backup by their own values of these.
 const REPOSITORY_KEYS: [&str; 9] = [

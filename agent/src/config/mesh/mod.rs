@@ -20,7 +20,7 @@ use super::keys::{self, ConfigKey};
 use super::problem::{ConfigProblem, SettingOrigin};
 use super::show::to_toml;
 use super::sources::Merged;
-use pgaa_core::mesh_config::MeshConfig;
+use pgaa_core::cluster::mesh_config::MeshConfig;
 use std::path::Path;
 use toml_edit::{Item, Value};
 

@@ -2,7 +2,7 @@
 
 use crate::config::keys;
 use crate::durable::{self, DurableError};
-use pgaa_core::mesh_config::{MeshConfig, MeshFile};
+use pgaa_core::cluster::mesh_config::{MeshConfig, MeshFile};
 use std::fs;
 use std::path::{Path, PathBuf};
 

@@ -4,7 +4,7 @@ use super::Check;
 use crate::config::keys::PARAMETERS;
 use crate::config::problem::ConfigProblem;
 use crate::config::settings::Parameters;
-use pgaa_core::sizing::OWN_CONNECTIONS;
+use pgaa_core::doctor::sizing::OWN_CONNECTIONS;
 
 /// The parameters that the agent sets, by the beginning of their names, and what to use instead.
 const OURS: [(&[&str], &str); 6] = [

@@ -1,8 +1,7 @@
 //! Answers other members. Who calls was proven by the connection.
 
 use crate::config::WriteMode;
-use crate::daemon::cluster::clones;
-use crate::daemon::cluster::{keys, membership};
+use crate::daemon::cluster::{clones, keys, membership};
 use crate::daemon::failover;
 use crate::daemon::rows::{check, verify};
 use crate::daemon::state::context::DaemonContext;
@@ -15,11 +14,11 @@ use crate::peer::{
 };
 use crate::trust::{TokenEntry, TokenId};
 use pgaa_core::clock::pair::Instants;
-use pgaa_core::home_lease;
+use pgaa_core::cluster::mesh_config::AppliedConfig;
+use pgaa_core::cluster::roster::Roster;
+use pgaa_core::failover::home_lease;
 use pgaa_core::ids::{KeyPrint, NodeId};
 use pgaa_core::join::{JoinLeaseRequest, LeaseAnswer, StepAnswer, StepRequest};
-use pgaa_core::mesh_config::AppliedConfig;
-use pgaa_core::roster::Roster;
 use pgaa_core::schema::lease;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -159,7 +158,7 @@ impl MeshHost for MeshService {
         let founding = roster.everyone().contains(&from) && roster.decree.member(from).is_some();
         let ready = roster
             .record(from)
-            .is_some_and(|record| record.state == pgaa_core::state::NodeState::Ready);
+            .is_some_and(|record| record.state == pgaa_core::cluster::state::NodeState::Ready);
         if !ready && !founding {
             let text = "the CA's key is given to founding and ready members only";
             return Err(Refusal::new("not_ready", text));

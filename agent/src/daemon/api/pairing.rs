@@ -4,9 +4,9 @@ use crate::daemon::state::context::DaemonContext;
 use crate::events::EventKind;
 use crate::peer::{Enrolled, PairingHost, Refusal};
 use crate::trust::{TokenId, Tokens};
+use pgaa_core::cluster::roster::Roster;
 use pgaa_core::founding::{Hello, Request, Response};
 use pgaa_core::ids::{KeyPrint, Name, NodeId};
-use pgaa_core::roster::Roster;
 use std::sync::Arc;
 
 /// The answers of one agent.

@@ -7,10 +7,10 @@ use crate::daemon::state::context::BackupContext;
 use log::warn;
 use pgaa_core::backup::Stanza;
 use pgaa_core::backup::coverage::LAG_MS_MAX;
+use pgaa_core::cluster::lifecycle::Stage;
+use pgaa_core::cluster::roster::Roster;
+use pgaa_core::cluster::state::NodeState;
 use pgaa_core::ids::NodeId;
-use pgaa_core::lifecycle::Stage;
-use pgaa_core::roster::Roster;
-use pgaa_core::state::NodeState;
 use pgaa_core::time::{Now, Wall};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,7 +26,8 @@ impl BackupKeeper {
     pub(super) fn note_lag(&mut self, roster: &Roster, now: Now) {
         let mut missing = self.missing_members(roster, now.wall);
         let reach = self.node.cluster.reach(now.mono);
-        let answers = |node: &&NodeId| reach.get(node) == Some(&pgaa_core::observed::Reach::Up);
+        let answers =
+            |node: &&NodeId| reach.get(node) == Some(&pgaa_core::cluster::reachability::Reach::Up);
         self.behind = missing
             .keys()
             .find(answers)

@@ -28,11 +28,11 @@ use pgaa_core::backup::Stanza;
 use pgaa_core::backup::claim::{self, BackupCandidate, ClaimVerdict, Vacancy, highest_epoch};
 use pgaa_core::backup::reach::ArchiveMarks;
 use pgaa_core::backup::repository::StanzaContents;
+use pgaa_core::cluster::lifecycle::Stage;
+use pgaa_core::cluster::reachability::Reach;
+use pgaa_core::cluster::roster::Roster;
+use pgaa_core::cluster::state::NodeState;
 use pgaa_core::ids::NodeId;
-use pgaa_core::lifecycle::Stage;
-use pgaa_core::observed::Reach;
-use pgaa_core::roster::Roster;
-use pgaa_core::state::NodeState;
 use pgaa_core::time::{Mono, Now, Wall};
 use std::sync::Arc;
 use std::time::Duration;
@@ -223,7 +223,7 @@ impl BackupKeeper {
             let local = node == me;
             let record = roster.records.get(&node);
             let word = record.map(|record| &record.backup);
-            let said = |record: &pgaa_core::record::NodeRecord| {
+            let said = |record: &pgaa_core::cluster::record::NodeRecord| {
                 record.state == NodeState::Ready && record.backup.able
             };
             let settings = &self.node.settings.node;

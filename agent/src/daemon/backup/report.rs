@@ -12,12 +12,11 @@ use pgaa_core::backup::claim::{self, BackupAnnouncement, BackupCandidate};
 use pgaa_core::backup::coverage::Restorable;
 use pgaa_core::backup::meshes::{MeshRelation, Meshes, OwnMesh};
 use pgaa_core::backup::repository::{StanzaContents, with_announcements};
+use pgaa_core::cluster::roster::Roster;
+use pgaa_core::finding::{Finding, FindingCode, Health};
 use pgaa_core::ids::NodeId;
 use pgaa_core::restore::first_boot::RestoreSettings;
-use pgaa_core::roster::Roster;
-use pgaa_core::status::{
-    BackupOwner, BackupReport, Finding, FindingCode, Health, LastBackup, RunningBackup,
-};
+use pgaa_core::status::{BackupOwner, BackupReport, LastBackup, RunningBackup};
 use pgaa_core::time::Now;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -305,7 +304,7 @@ impl BackupKeeper {
     }
 
     fn is_ready(&self) -> bool {
-        self.node.cluster.lifecycle().stage == pgaa_core::lifecycle::Stage::Ready
+        self.node.cluster.lifecycle().stage == pgaa_core::cluster::lifecycle::Stage::Ready
     }
 
     fn vacancy_finding(

@@ -2,8 +2,8 @@
 
 use crate::daemon::state::context::BackupContext;
 use log::warn;
-use pgaa_core::roster::Roster;
-use pgaa_core::status::{Finding, FindingCode, Health};
+use pgaa_core::cluster::roster::Roster;
+use pgaa_core::finding::{Finding, FindingCode, Health};
 use std::time::Duration;
 
 const PERIOD: Duration = Duration::from_secs(2);

@@ -13,9 +13,9 @@ use crate::postgres::instance::provision::is_provisioned;
 use crate::postgres::instance::server::Server;
 use crate::postgres::refresh_access;
 use log::debug;
+use pgaa_core::cluster::lifecycle::Stage;
+use pgaa_core::cluster::mesh_config::MeshConfig;
 use pgaa_core::ids::DataEpoch;
-use pgaa_core::lifecycle::Stage;
-use pgaa_core::mesh_config::MeshConfig;
 use pgaa_core::time::Mono;
 use std::sync::Arc;
 use std::time::Duration;
@@ -161,7 +161,7 @@ async fn await_turn(node: &Arc<ConfigContext>, version: u64) {
     for (member, _) in before {
         let is_down = || {
             node.cluster.reach(node.clocks.mono()).get(&member)
-                == Some(&pgaa_core::observed::Reach::Down)
+                == Some(&pgaa_core::cluster::reachability::Reach::Down)
         };
         let restarted = async {
             while !is_down()

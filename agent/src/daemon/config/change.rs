@@ -8,9 +8,9 @@ use crate::daemon::cluster::membership;
 use crate::daemon::state::context::ConfigContext;
 use crate::peer::ConfigRequest;
 use anyhow::{Context, bail, ensure};
-use pgaa_core::mesh_config::{BYTES_MAX, MeshConfig};
+use pgaa_core::cluster::mesh_config::{BYTES_MAX, MeshConfig};
+use pgaa_core::cluster::roster::Roster;
 use pgaa_core::quorum::is_majority;
-use pgaa_core::roster::Roster;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -7,7 +7,7 @@ use crate::events::EventKind;
 use crate::postgres::instance::provision::module_required_file;
 use crate::postgres::instance::required::RequiredSettings;
 use crate::postgres::instance::server::{Postmaster, Server};
-use pgaa_core::lifecycle::Stage;
+use pgaa_core::cluster::lifecycle::Stage;
 
 /// Must the next start load the module? It must as soon as a member runs with it, also before [`keep_required`] has stored that.
 pub(super) fn is_needed(node: &AgentState) -> bool {

@@ -13,9 +13,9 @@ use crate::postgres::instance::provision::{
 };
 use crate::postgres::instance::{held, next_start};
 use log::debug;
+use pgaa_core::finding::{Finding, FindingCode, Health};
+use pgaa_core::observed::server_module::LIBRARIES;
 use pgaa_core::observed::{Fact, PostgresFacts, StartObstacle};
-use pgaa_core::server_module::LIBRARIES;
-use pgaa_core::status::{Finding, FindingCode, Health};
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};

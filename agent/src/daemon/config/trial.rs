@@ -9,7 +9,7 @@ use crate::peer::Refusal;
 use crate::postgres::instance::lockout::first_lockout;
 use crate::postgres::instance::{held, next_start};
 use anyhow::{Context, bail, ensure};
-use pgaa_core::mesh_config::MeshConfig;
+use pgaa_core::cluster::mesh_config::MeshConfig;
 use std::net::TcpListener;
 use std::time::Duration;
 use tokio::time::timeout;

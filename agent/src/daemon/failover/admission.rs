@@ -1,7 +1,7 @@
 //! Checks that the server accepts new connections. The agent's other sessions are long-lived, and wouldn't notice.
 
 use crate::daemon::state::context::FailoverContext;
-use pgaa_core::state::NodeState;
+use pgaa_core::cluster::state::NodeState;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -14,13 +14,13 @@ use crate::durable;
 use crate::events::EventKind;
 use crate::postgres::{self, CommitWaits, Flush, WaitingCommit};
 use log::{debug, warn};
-use pgaa_core::durability::{
+use pgaa_core::cluster::lifecycle::Stage;
+use pgaa_core::failover::durability::{
     Confirm, Confirmations, DurabilityPolicy, DurabilityReport, Standbys, SubscriberProgress,
     Subscribers, eligible_subscribers, reaches_other_site,
 };
-use pgaa_core::home_lease::{Commits, FloorKeeper, HomeLeaseHost};
+use pgaa_core::failover::home_lease::{Commits, FloorKeeper, HomeLeaseHost};
 use pgaa_core::ids::NodeId;
-use pgaa_core::lifecycle::Stage;
 use pgaa_core::time::{Mono, Wall};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

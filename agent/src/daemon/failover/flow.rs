@@ -3,7 +3,7 @@
 use super::durability::subscribers_of;
 use crate::daemon::state::context::FailoverContext;
 use crate::daemon::state::periodic::Job;
-use pgaa_core::flow::{FlowReading, FlowReport};
+use pgaa_core::replication::flow::{FlowReading, FlowReport};
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -3,12 +3,12 @@
 use super::pings;
 use crate::daemon::state::context::FailoverContext;
 use crate::events::EventKind;
-use pgaa_core::home::{HomeAnnouncement, HomeCandidate, HomeVacancy, Writable, decide_home};
-use pgaa_core::home_lease::Readiness;
+use pgaa_core::cluster::record::{HomeAnnouncement, NodeRecord};
+use pgaa_core::cluster::state::NodeState;
+use pgaa_core::failover::home::{HomeCandidate, HomeVacancy, Writable, decide_home};
+use pgaa_core::failover::home_lease::Readiness;
 use pgaa_core::ids::NodeId;
 use pgaa_core::plan::{Inputs, clock, state_of};
-use pgaa_core::record::NodeRecord;
-use pgaa_core::state::NodeState;
 use pgaa_core::status::{EnforcedFor, HomeReport};
 
 /// The state between two iterations of the loop.

@@ -2,7 +2,7 @@
 
 use crate::daemon::state::context::FailoverContext;
 use crate::daemon::state::periodic::Job;
-use pgaa_core::lifecycle::Stage;
+use pgaa_core::cluster::lifecycle::Stage;
 use std::sync::Arc;
 use std::time::Duration;
 

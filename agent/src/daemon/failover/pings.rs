@@ -7,7 +7,7 @@
 use crate::config::NetworkProfile;
 use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::context::FailoverContext;
-use pgaa_core::home::HomePace;
+use pgaa_core::failover::home::HomePace;
 use pgaa_core::ids::NodeId;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

@@ -5,10 +5,10 @@
 use crate::daemon::local::providers;
 use crate::daemon::state::context::HealthContext;
 use futures_util::future::join_all;
+use pgaa_core::cluster::roster::Roster;
 use pgaa_core::ids::{NodeId, pglogical_node_name};
 use pgaa_core::observed::{Link, PostgresFacts, Route, SubscriptionFacts};
-use pgaa_core::roster::Roster;
-use pgaa_core::stall::SenderObservation;
+use pgaa_core::replication::stall::SenderObservation;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;

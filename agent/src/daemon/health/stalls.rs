@@ -1,16 +1,17 @@
-//! Observes both ends of each inbound edge that is late. `pgaa_core::stall` names the cause. At rest it runs no query.
+//! Observes both ends of each inbound edge that is late. `pgaa_core::replication::stall` names the cause. At rest it runs no query.
 
 use crate::daemon::local::providers;
 use crate::daemon::state::context::HealthContext;
 use crate::postgres::ApplyWorker;
 use futures_util::future::join_all;
 use log::debug;
+use pgaa_core::cluster::reachability::Reach;
+use pgaa_core::cluster::record::EdgeState;
+use pgaa_core::cluster::state::NodeState;
+use pgaa_core::finding::Finding;
 use pgaa_core::ids::{NodeId, pglogical_node_name};
-use pgaa_core::observed::Reach;
-use pgaa_core::record::EdgeState;
-use pgaa_core::stall::{LATE_MIN, LateEdge, SenderObservation};
-use pgaa_core::state::NodeState;
-use pgaa_core::status::{Finding, MemberReport, StatusReport};
+use pgaa_core::replication::stall::{LATE_MIN, LateEdge, SenderObservation};
+use pgaa_core::status::{MemberReport, StatusReport};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};

@@ -16,18 +16,18 @@ use crate::postgres::{CopyPlan, Flush};
 use futures_util::FutureExt;
 use log::{debug, info};
 use parking_lot::Mutex;
+use pgaa_core::cluster::lifecycle::Stage;
+use pgaa_core::cluster::reachability::Reach;
+use pgaa_core::cluster::record::JoinPhase;
+use pgaa_core::cluster::roster::Roster;
+use pgaa_core::cluster::versions::join_obstacle;
 use pgaa_core::ids::{DataEpoch, Lsn, NodeId, Ordinal, pglogical_node_name};
 use pgaa_core::join::{
     CallError, Forward, JoinFailure, JoinHost, JoinLeaseRequest, JoinProblem, JoinResult,
     LeaseAnswer, OtherMember, ServerFacts, StepAnswer, StepRequest, attempt_join,
 };
-use pgaa_core::lifecycle::Stage;
-use pgaa_core::observed::Reach;
-use pgaa_core::record::JoinPhase;
-use pgaa_core::roster::Roster;
 use pgaa_core::status::Progress;
 use pgaa_core::time::Mono;
-use pgaa_core::upgrade::join_obstacle;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;

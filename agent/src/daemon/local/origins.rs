@@ -3,8 +3,8 @@
 
 use crate::daemon::state::agent::AgentState;
 use crate::postgres::{Conflicts, SqlError};
+use pgaa_core::cluster::roster::Roster;
 use pgaa_core::ids::{NodeId, pglogical_node_name};
-use pgaa_core::roster::Roster;
 use std::collections::BTreeMap;
 
 /// Reads them, and keeps what is new.

@@ -4,10 +4,9 @@ use crate::daemon::state::agent::AgentState;
 use crate::postgres::Source;
 use crate::postgres::client::conninfo::{BadConninfo, Remote};
 use anyhow::Context;
-use pgaa_core::ids::NodeId;
-use pgaa_core::ids::{Lsn, pglogical_node_name};
+use pgaa_core::cluster::roster::Roster;
+use pgaa_core::ids::{Lsn, NodeId, pglogical_node_name};
 use pgaa_core::observed::PostgresFacts;
-use pgaa_core::roster::Roster;
 use std::net::SocketAddr;
 
 /// How the server of one member is reached from here.

@@ -2,22 +2,21 @@
 //! iteration.
 
 use crate::daemon::cluster::membership;
-use crate::daemon::config;
 use crate::daemon::failover::durability;
-use crate::daemon::join;
 use crate::daemon::local::origins;
 use crate::daemon::local::server_conf::{run_blocking, set_gate, write_settings};
 use crate::daemon::rows::check;
 use crate::daemon::schema::lease;
 use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::context::DaemonContext;
+use crate::daemon::{config, join};
 use crate::events::{EventKind, Severity};
 use crate::postgres::{self, Gate};
 use anyhow::Context;
-use pgaa_core::action::Action;
+use pgaa_core::cluster::lifecycle::Stage;
 use pgaa_core::ids::{Lsn, NodeId, pglogical_node_name};
 use pgaa_core::join::Forward;
-use pgaa_core::lifecycle::Stage;
+use pgaa_core::plan::action::Action;
 use pgaa_core::reconcile::PlanOutcome;
 use pgaa_core::rows::QueueReason;
 use std::collections::BTreeMap;

@@ -6,18 +6,17 @@ use crate::daemon::rows::keyless;
 use crate::daemon::state::context::DaemonContext;
 use crate::daemon::state::formation::RestoreProgress;
 use crate::daemon::{join, schema};
+use pgaa_core::cluster::lifecycle::Stage;
+use pgaa_core::cluster::state::NodeState;
 use pgaa_core::conflicts::undecided::UndecidedConflict;
+use pgaa_core::finding::{Finding, FindingCode, Health, WaitingOn};
 use pgaa_core::founding::FoundingStage;
-use pgaa_core::guard::format_size;
 use pgaa_core::ids::NodeId;
-use pgaa_core::lifecycle::Stage;
-use pgaa_core::report::StatusInputs;
-use pgaa_core::state::NodeState;
-use pgaa_core::status::{
-    AnsweredBy, Finding, FindingCode, FoundingReport, Health, HomeReport, StatusReport, WaitingOn,
-};
+use pgaa_core::reconcile::report::StatusInputs;
+use pgaa_core::status::{AnsweredBy, FoundingReport, HomeReport, StatusReport};
 use pgaa_core::text::count_noun;
 use pgaa_core::time::{Now, Wall};
+use pgaa_core::wal_guard::format_size;
 
 /// Collects it.
 #[must_use]

@@ -6,7 +6,7 @@ use crate::daemon::state::misconfigured::Misconfigured;
 use crate::daemon::state::store::Store;
 use crate::events::EventKind;
 use crate::postgres::{self, Postgres, SqlError};
-use pgaa_core::lifecycle::Stage;
+use pgaa_core::cluster::lifecycle::Stage;
 use pgaa_core::observed::PostgresFacts;
 
 /// Fails if a newer agent has run on this node. Writes nothing.

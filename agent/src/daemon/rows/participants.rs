@@ -6,9 +6,9 @@
 use crate::daemon::state::context::RowsContext;
 use crate::peer::{CheckAnswer, CompareAnswer, RowCheckRequest, TableCompareRequest};
 use futures_util::future::try_join_all;
+use pgaa_core::cluster::reachability::Reach;
+use pgaa_core::cluster::state::NodeState;
 use pgaa_core::ids::NodeId;
-use pgaa_core::observed::Reach;
-use pgaa_core::state::NodeState;
 use pgaa_core::verify::ComparisonFailure;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

@@ -3,7 +3,7 @@
 use crate::daemon::state::context::RowsContext;
 use crate::events::EventKind;
 use crate::postgres::SqlError;
-use pgaa_core::status::{Finding, FindingCode, Health};
+use pgaa_core::finding::{Finding, FindingCode, Health};
 use pgaa_core::text::count_noun;
 
 /// Reports the entries after the last reported ones. What was there before the agent started is no news.

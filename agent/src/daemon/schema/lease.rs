@@ -11,16 +11,16 @@ use crate::daemon::state::schema_votes::{answer_request, voting_members, waived_
 use crate::events::EventKind;
 use crate::postgres::LeaseListener;
 use log::{debug, warn};
+use pgaa_core::cluster::lifecycle::Stage;
+use pgaa_core::cluster::record::NodeRecord;
+use pgaa_core::cluster::roster::Roster;
+use pgaa_core::cluster::state::NodeState;
 use pgaa_core::ids::{NodeId, Ordinal};
-use pgaa_core::lifecycle::Stage;
-use pgaa_core::record::NodeRecord;
-use pgaa_core::roster::Roster;
 use pgaa_core::schema::lease::claim::{
     FoundLease, LeaseAction, LeaseClaim, LeaseObservation, LeaseVoters,
 };
 use pgaa_core::schema::lease::voter::Voter;
 use pgaa_core::schema::lease::{RequestKind, SchemaRequest, SchemaResponse, Term};
-use pgaa_core::state::NodeState;
 use pgaa_core::time::Mono;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -5,10 +5,10 @@ use crate::daemon::state::context::SchemaContext;
 use crate::daemon::state::periodic::Job;
 use crate::events::EventKind;
 use crate::postgres::SequenceCheck;
+use pgaa_core::finding::{Finding, FindingCode, Health};
 use pgaa_core::observed::SequenceFacts;
-use pgaa_core::status::{Finding, FindingCode, Health};
+use pgaa_core::text::abbreviate_names;
 use pgaa_core::time::Mono;
-use pgaa_core::unreplicated::abbreviate_names;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -8,12 +8,12 @@ use crate::daemon::state::context::SchemaContext;
 use crate::daemon::state::schema_votes::{voting_members, waived_members};
 use crate::events::EventKind;
 use anyhow::{Context, bail};
+use pgaa_core::cluster::reachability::Reach;
+use pgaa_core::cluster::roster::Roster;
+use pgaa_core::finding::{Finding, FindingCode, Health};
 use pgaa_core::ids::NodeId;
-use pgaa_core::observed::Reach;
 use pgaa_core::quorum::majority_of;
-use pgaa_core::roster::Roster;
 use pgaa_core::schema::lease::claim::LeaseObstacle;
-use pgaa_core::status::{Finding, FindingCode, Health};
 use std::collections::BTreeSet;
 use std::time::Duration;
 

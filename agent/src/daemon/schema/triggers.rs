@@ -5,7 +5,7 @@ use crate::daemon::state::context::SchemaContext;
 use crate::daemon::state::periodic::Job;
 use crate::events::EventKind;
 use crate::postgres::SqlError;
-use pgaa_core::sweep;
+use pgaa_core::reconcile::sweep;
 use pgaa_core::time::Mono;
 use std::time::Duration;
 

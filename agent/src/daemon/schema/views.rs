@@ -4,7 +4,7 @@ use crate::daemon::state::context::SchemaContext;
 use crate::daemon::state::periodic::Job;
 use crate::events::EventKind;
 use crate::postgres::SqlError;
-use pgaa_core::status::{Finding, FindingCode, Health};
+use pgaa_core::finding::{Finding, FindingCode, Health};
 use std::time::Duration;
 
 const JOB: Job = Job::polling("refreshing materialized views", Duration::from_secs(1));

@@ -16,9 +16,9 @@ use crate::peer::Peers;
 use crate::postgres::Flush;
 use crate::trust::{Credentials, Identity};
 use anyhow::Context;
-use pgaa_core::beats;
+use pgaa_core::cluster::heartbeat_series;
+use pgaa_core::cluster::record::Endpoints;
 use pgaa_core::ids::NodeId;
-use pgaa_core::record::Endpoints;
 use pgaa_core::status::StatusReport;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -73,7 +73,7 @@ impl AgentState {
             let own = roster.records.get(&self.id());
             own.map(|record| record.heartbeat)
         });
-        let floor = beats::series_floor(series).max(seen.flatten().unwrap_or(0));
+        let floor = heartbeat_series::series_floor(series).max(seen.flatten().unwrap_or(0));
         (series > 0).then_some(floor)
     }
 

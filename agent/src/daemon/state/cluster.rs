@@ -6,13 +6,12 @@
 use super::store::Store;
 use crate::durable::DurableError;
 use parking_lot::{Mutex, MutexGuard};
+use pgaa_core::cluster::lifecycle::{Lifecycle, Stage};
+use pgaa_core::cluster::reachability::{Reach, Reachability};
+use pgaa_core::cluster::record::{Catalog, NodeRecord};
+use pgaa_core::cluster::roster::{MergeOutcome, MergeRefused, Roster};
 use pgaa_core::ids::NodeId;
-use pgaa_core::lifecycle::{Lifecycle, Stage};
-use pgaa_core::observed::{Fact, Reach};
-use pgaa_core::reachability::Reachability;
-use pgaa_core::record::NodeRecord;
-use pgaa_core::roster::{MergeOutcome, MergeRefused, Roster};
-use pgaa_core::tables::Catalog;
+use pgaa_core::observed::Fact;
 use pgaa_core::time::{Mono, Now};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

@@ -5,7 +5,7 @@
 
 use crate::config::{Loaded, Sources};
 use parking_lot::Mutex;
-use pgaa_core::status::Finding;
+use pgaa_core::finding::Finding;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::{Notify, watch};

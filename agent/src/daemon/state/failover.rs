@@ -2,10 +2,10 @@
 
 use super::last_answers::LastAnswers;
 use crate::telemetry::Balancers;
-use pgaa_core::admission::ConnectionRefusal;
-use pgaa_core::durability::DurabilityReport;
-use pgaa_core::flow::FlowReport;
-use pgaa_core::status::Finding;
+use pgaa_core::failover::admission::ConnectionRefusal;
+use pgaa_core::failover::durability::DurabilityReport;
+use pgaa_core::finding::Finding;
+use pgaa_core::replication::flow::FlowReport;
 use std::sync::Arc;
 use tokio::sync::watch;
 use tokio::sync::watch::Ref;

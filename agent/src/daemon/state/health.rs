@@ -1,9 +1,9 @@
 //! Measurements that are taken outside the loop.
 
 use parking_lot::Mutex;
+use pgaa_core::finding::Finding;
 use pgaa_core::ids::NodeId;
 use pgaa_core::observed::Link;
-use pgaa_core::status::Finding;
 use pgaa_core::time::Mono;
 use std::collections::BTreeMap;
 

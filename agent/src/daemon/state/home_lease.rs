@@ -3,7 +3,7 @@
 use crate::durable::{self, DurableError};
 use log::warn;
 use parking_lot::Mutex;
-use pgaa_core::home_lease::{HomeLeaseView, Readiness, Vote, Voter};
+use pgaa_core::failover::home_lease::{HomeLeaseView, Readiness, Vote, Voter};
 use pgaa_core::ids::NodeId;
 use pgaa_core::time::Mono;
 use std::collections::BTreeSet;

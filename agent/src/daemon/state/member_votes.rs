@@ -1,4 +1,4 @@
-//! This node's vote on who belongs to the cluster (see `pgaa_core::membership`), kept durably.
+//! This node's vote on who belongs to the cluster (see `pgaa_core::cluster::membership`), kept durably.
 
 use super::context::ClusterContext;
 use crate::durable::{self, DurableError};
@@ -7,12 +7,12 @@ use crate::trust::keys::{KeySet, KeySetError};
 use crate::trust::{Authority, names};
 use anyhow::Context;
 use parking_lot::{Mutex, MutexGuard};
-use pgaa_core::ids::{LineageId, NodeId};
-use pgaa_core::membership::voter::{MemberVoterContext, Vote};
-use pgaa_core::membership::{
+use pgaa_core::cluster::membership::voter::{MemberVoterContext, Vote};
+use pgaa_core::cluster::membership::{
     KeyChange, MemberBallot, MemberChange, MemberVerdict, VoteRequest, membership_voters,
 };
-use pgaa_core::roster::Roster;
+use pgaa_core::cluster::roster::Roster;
+use pgaa_core::ids::{LineageId, NodeId};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use thiserror::Error;

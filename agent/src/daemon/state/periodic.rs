@@ -3,9 +3,9 @@
 use super::agent::AgentState;
 use log::{debug, warn};
 use parking_lot::Mutex;
-use pgaa_core::lifecycle::Stage;
-use pgaa_core::state::NodeState;
-use pgaa_core::status::{Finding, FindingCode, Health};
+use pgaa_core::cluster::lifecycle::Stage;
+use pgaa_core::cluster::state::NodeState;
+use pgaa_core::finding::{Finding, FindingCode, Health};
 use pgaa_core::time::Mono;
 use std::collections::BTreeMap;
 use std::time::Duration;

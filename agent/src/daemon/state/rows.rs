@@ -1,8 +1,7 @@
 //! The row check and comparisons.
 
 use pgaa_core::ids::NodeId;
-use pgaa_core::rows::RowValues;
-use pgaa_core::rows::RowsView;
+use pgaa_core::rows::{RowValues, RowsView};
 use pgaa_core::time::Mono;
 use pgaa_core::verify::Key;
 use std::collections::BTreeMap;

@@ -111,7 +111,7 @@ impl ServerState {
         self.migrated.send_replace(migrated);
     }
 
-    /// Is the node idle, by [`pgaa_core::idle`]?
+    /// Is the node idle, by [`pgaa_core::reconcile::idle`]?
     pub fn watch_idle(&self) -> watch::Receiver<bool> {
         self.idle.subscribe()
     }

@@ -11,15 +11,15 @@ use anyhow::Context;
 use anyhow::bail;
 use log::warn;
 use pgaa_core::clock::ClockView;
+use pgaa_core::cluster::lifecycle::Lifecycle;
+use pgaa_core::cluster::record::Endpoints;
 use pgaa_core::conflicts::report::ConflictsReport;
 use pgaa_core::founding::{DataHeld, Hello};
 use pgaa_core::ids::DataEpoch;
-use pgaa_core::lifecycle::Lifecycle;
-use pgaa_core::memory::Memory;
 use pgaa_core::observed::{Fact, Observed};
+use pgaa_core::plan::memory::Memory;
 use pgaa_core::plan::{Inputs, Plan};
-use pgaa_core::record::Endpoints;
-use pgaa_core::report::{StatusInputs, build_report};
+use pgaa_core::reconcile::report::{StatusInputs, build_report};
 use pgaa_core::rows::RowsView;
 use pgaa_core::status::{AnsweredBy, HomeReport, StatusReport};
 use pgaa_core::time::Now;
@@ -177,7 +177,7 @@ pub(super) fn first_report(
         oldest_transaction_ms: None,
         home: HomeReport::default(),
         durability: None,
-        flow: pgaa_core::flow::FlowReport::default(),
+        flow: pgaa_core::replication::flow::FlowReport::default(),
     };
     build_report(&inputs, &Plan::default(), around)
 }

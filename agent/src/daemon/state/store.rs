@@ -7,9 +7,9 @@ use super::backups::BackupMemory;
 use super::progress::{BackgroundCheckpoints, VerifyCheckpoint};
 use crate::durable::{self, DurableError};
 use pgaa_core::clock::distrust::Distrust;
+use pgaa_core::cluster::lifecycle::Lifecycle;
+use pgaa_core::cluster::roster::Roster;
 use pgaa_core::founding::StoredFounding;
-use pgaa_core::lifecycle::Lifecycle;
-use pgaa_core::roster::Roster;
 use pgaa_core::time::Wall;
 use std::path::{Path, PathBuf};
 

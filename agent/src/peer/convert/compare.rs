@@ -5,7 +5,7 @@ use super::{
     require_field, structure,
 };
 use crate::peer::types::{CompareAnswer, Refusal, TableCompareRequest};
-use pgaa_core::unreplicated::Unreplicated;
+use pgaa_core::schema::unreplicated::Unreplicated;
 use pgaa_core::verify::{Digest, Key, Orphans, Range};
 use pgaa_proto::v1 as wire;
 use wire::compare_reply::Reply;

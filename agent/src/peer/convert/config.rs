@@ -5,7 +5,7 @@ use super::{
     require_field,
 };
 use crate::peer::ConfigRequest;
-use pgaa_core::mesh_config::{AppliedConfig, BYTES_MAX, MeshConfig, MeshFile, SecretText};
+use pgaa_core::cluster::mesh_config::{AppliedConfig, BYTES_MAX, MeshConfig, MeshFile, SecretText};
 use pgaa_proto::v1 as wire;
 use wire::configure_request::Ask;
 

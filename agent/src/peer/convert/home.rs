@@ -2,7 +2,7 @@
 
 use super::{Decoded, decode_node, encode_node, invalid_field, limit_count, require_field};
 use crate::config::WriteMode;
-use pgaa_core::home_lease::{Floor, HomeRequest, HomeResponse, Vote};
+use pgaa_core::failover::home_lease::{Floor, HomeRequest, HomeResponse, Vote};
 use pgaa_core::ids::Lsn;
 use pgaa_core::time::Wall;
 use pgaa_proto::v1 as wire;

@@ -8,8 +8,10 @@ use super::{
     optional_node, require_field,
 };
 use crate::peer::{MembershipAnswer, MembershipQuestion, MembershipRequest};
+use pgaa_core::cluster::membership::{
+    KeyChange, MemberBallot, MemberChange, MemberVerdict, VoteRequest,
+};
 use pgaa_core::ids::{KeyPrint, LineageId};
-use pgaa_core::membership::{KeyChange, MemberBallot, MemberChange, MemberVerdict, VoteRequest};
 use pgaa_proto::v1 as wire;
 use wire::member_question::Question;
 

@@ -53,8 +53,8 @@ pub(super) use schema::{
 pub(super) use tokens::{decode_tokens, encode_tokens};
 
 use super::types::Refusal;
+use pgaa_core::cluster::record::Endpoints;
 use pgaa_core::ids::{Name, NodeId, Ordinal};
-use pgaa_core::record::Endpoints;
 use pgaa_proto::v1 as wire;
 use serde::Deserialize;
 use serde::de::value::{Error as WordError, StrDeserializer};

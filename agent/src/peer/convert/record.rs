@@ -9,11 +9,12 @@ use super::{
 use crate::renamed::{NameKind, stable_code};
 use pgaa_core::backup::claim::{BackupAnnouncement, BackupClaim, OwnerRequest};
 use pgaa_core::backup::repository::Gap;
-use pgaa_core::home::HomeAnnouncement;
+use pgaa_core::cluster::record::{
+    EdgeReport, HomeAnnouncement, LateEdges, NodeRecord, SpoolReport, Versions,
+};
+use pgaa_core::finding::{Finding, Health, ReportedCode};
 use pgaa_core::ids::{DataEpoch, KeyPrint, Lsn, NodeId};
-use pgaa_core::record::{EdgeReport, LateEdges, NodeRecord, SpoolReport, Versions};
 use pgaa_core::status::shared::SHARED_MAX;
-use pgaa_core::status::{Finding, Health, ReportedCode};
 use pgaa_core::time::Wall;
 use pgaa_proto::v1 as wire;
 

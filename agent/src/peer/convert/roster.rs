@@ -7,9 +7,9 @@ use super::{
     Decoded, decode_name, decode_node, decode_ordinal, decode_uuid, encode_node, encode_uuid,
     invalid_field, limit_count, optional_ordinal, require_field,
 };
-use pgaa_core::history::History;
+use pgaa_core::cluster::history::History;
+use pgaa_core::cluster::roster::{Decree, FoundingMember, Roster, Tombstone};
 use pgaa_core::ids::{ClusterId, DataEpoch, LineageId, NodeId};
-use pgaa_core::roster::{Decree, FoundingMember, Roster, Tombstone};
 use pgaa_proto::v1 as wire;
 use std::collections::BTreeMap;
 

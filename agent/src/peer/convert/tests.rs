@@ -8,15 +8,16 @@ use crate::peer::{
 };
 use pgaa_core::backup::claim::{BackupAnnouncement, BackupClaim, OwnerRequest};
 use pgaa_core::clock::{ClockCause, ClockReading, ClockSource, ClockVerdict, PairReading};
+use pgaa_core::cluster::history::History;
+use pgaa_core::cluster::membership::{self, KeyChange, MemberChange, MemberVerdict};
+use pgaa_core::cluster::record::{
+    EdgeReport, EdgeState, HomeAnnouncement, JoinPhase, NodeRecord, Versions,
+};
+use pgaa_core::cluster::roster::{Decree, FoundingMember, Roster, Tombstone};
+use pgaa_core::cluster::state::NodeState;
+use pgaa_core::finding::{Finding, FindingCode, Health};
 use pgaa_core::founding::{Ballot, DataHeld, Hello, Request, Response};
-use pgaa_core::history::History;
-use pgaa_core::home::HomeAnnouncement;
 use pgaa_core::ids::{ClusterId, DataEpoch, KeyPrint, LineageId, Lsn};
-use pgaa_core::membership::{self, KeyChange, MemberChange, MemberVerdict};
-use pgaa_core::record::{EdgeReport, EdgeState, JoinPhase, NodeRecord, Versions};
-use pgaa_core::roster::{Decree, FoundingMember, Roster, Tombstone};
-use pgaa_core::state::NodeState;
-use pgaa_core::status::{Finding, FindingCode, Health};
 use pgaa_core::time::Wall;
 use prost::Message;
 use rand::rngs::SmallRng;
@@ -142,7 +143,7 @@ impl Maker {
             position: Lsn(self.0.random()),
             refused: self.0.random(),
             relayed_by: None,
-            spool: pgaa_core::record::SpoolReport {
+            spool: pgaa_core::cluster::record::SpoolReport {
                 is_receiving: true,
                 received: Lsn(77),
                 bytes: 5,
@@ -157,7 +158,7 @@ impl Maker {
             generation: self.0.random(),
             name: self.name(),
             key: Some(KeyPrint([9; 32])),
-            late: pgaa_core::record::LateEdges {
+            late: pgaa_core::cluster::record::LateEdges {
                 joined_without: self.many(Maker::node).into_iter().collect(),
                 slots: self
                     .many(|make| (make.node(), Lsn(make.0.random())))

@@ -2,11 +2,10 @@
 
 use super::proof::{Direction, Transcript};
 use super::{PAIRING_TIMEOUT, refused_frame, wrap_frame};
-use crate::peer::convert;
 use crate::peer::listener::ConnectionInfo;
 use crate::peer::quiet::WarningThrottle;
 use crate::peer::types::{PairingAnswer, PairingHost, PairingQuestion, Refusal};
-use crate::peer::{PROTOCOL, QUESTION_BYTES_MAX};
+use crate::peer::{PROTOCOL, QUESTION_BYTES_MAX, convert};
 use crate::trust::tokens::TokenRefused;
 use crate::trust::{Credentials, Fingerprint, Secret, TokenId, names};
 use pgaa_core::founding::{Hello, Request as Question};

@@ -3,8 +3,8 @@
 use super::*;
 use crate::peer::connect::connect_tls;
 use crate::trust::verify::Unproven;
+use pgaa_core::cluster::membership::{MemberBallot, MemberChange, VoteRequest};
 use pgaa_core::ids::LineageId;
-use pgaa_core::membership::{MemberBallot, MemberChange, VoteRequest};
 use pgaa_core::rows::{Content, Repair, RepairOutcome, RightVersion, RowValues, ValuePart};
 use pgaa_core::verify::{Definition, Digest, ObjectName, Range};
 use pgaa_proto::v1 as wire;

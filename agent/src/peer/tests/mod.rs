@@ -9,20 +9,20 @@ use crate::durable;
 use crate::trust::{
     Authority, Credentials, JoinToken, Keyring, TokenEntry, TokenId, Tokens, credentials::TlsFiles,
 };
+use pgaa_core::cluster::membership::MemberVerdict;
+use pgaa_core::cluster::record::Endpoints;
+use pgaa_core::cluster::roster::{Decree, FoundingMember, Roster};
 use pgaa_core::founding::{DataHeld, Hello, Request, Response};
 use pgaa_core::ids::{ClusterId, DataEpoch, KeyPrint, Lsn, Name, NodeId, Ordinal};
 use pgaa_core::join::{
     JoinLeaseRequest, LeaseAnswer, LeaseKind, LeaseVerdict, MemberStep, ServerFacts, StepAnswer,
     StepRequest,
 };
-use pgaa_core::membership::MemberVerdict;
-use pgaa_core::record::Endpoints;
-use pgaa_core::roster::{Decree, FoundingMember, Roster};
 use pgaa_core::rows::{
     Content, ReadTime, Referrers, Repair, RepairOutcome, RowState, Stamp, ValuePart, Version,
 };
+use pgaa_core::schema::unreplicated::{Unreplicated, UnreplicatedKind};
 use pgaa_core::time::Wall;
-use pgaa_core::unreplicated::{Unreplicated, UnreplicatedKind};
 use pgaa_core::verify::{Definition, Digest, Key, Orphans};
 use ring::rand::SystemRandom;
 use std::collections::{BTreeMap, BTreeSet};
@@ -395,9 +395,9 @@ impl MeshHost for Host {
     async fn home_lease(
         &self,
         _from: NodeId,
-        _ask: pgaa_core::home_lease::HomeRequest,
+        _ask: pgaa_core::failover::home_lease::HomeRequest,
         _mode: crate::config::WriteMode,
-    ) -> Result<pgaa_core::home_lease::HomeResponse, Refusal> {
+    ) -> Result<pgaa_core::failover::home_lease::HomeResponse, Refusal> {
         Err(Refusal::new("other_mode", "not in this test"))
     }
 
@@ -408,7 +408,7 @@ impl MeshHost for Host {
     async fn configure(
         &self,
         _ask: super::ConfigRequest,
-    ) -> Result<pgaa_core::mesh_config::AppliedConfig, Refusal> {
+    ) -> Result<pgaa_core::cluster::mesh_config::AppliedConfig, Refusal> {
         Ok(Default::default())
     }
 

@@ -4,8 +4,9 @@
 
 use super::Archive;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::ServerAddress;
-use crate::postgres::client::session::{Session, Sql, SqlError, column, scalar, sql};
+use crate::postgres::client::session::{
+    ServerAddress, Session, Sql, SqlError, column, scalar, sql,
+};
 use pgaa_core::time::Wall;
 
 /// The progress of a recovering server.

@@ -9,7 +9,7 @@ use super::required::{Item, RequiredSettings};
 use crate::config::Parameters;
 use crate::postgres::module;
 use pgaa_core::observed::SettingDrift;
-use pgaa_core::server_module::{LIBRARIES, ModuleProblem};
+use pgaa_core::observed::server_module::{LIBRARIES, ModuleProblem};
 
 /// One row of `pg_settings`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

@@ -8,7 +8,7 @@ use super::owner::Owner;
 use super::provision::{OUR_FILE, ProvisionError};
 use crate::config::{Parameters, Settings};
 use crate::durable::{self, DurableError};
-use pgaa_core::server_module::LIBRARIES;
+use pgaa_core::observed::server_module::LIBRARIES;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

@@ -7,7 +7,7 @@ use crate::postgres::instance::owner::Owner;
 use crate::postgres::instance::provision::ProvisionError;
 use crate::postgres::module::VERSION;
 use nix::sys::statvfs::{FsFlags, statvfs};
-use pgaa_core::server_module::ModuleProblem;
+use pgaa_core::observed::server_module::ModuleProblem;
 use std::fs;
 use std::path::{Path, PathBuf};
 

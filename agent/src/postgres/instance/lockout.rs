@@ -2,7 +2,7 @@
 
 use super::hba::split_fields;
 use crate::config::Settings;
-use pgaa_core::status::{Finding, FindingCode, Health};
+use pgaa_core::finding::{Finding, FindingCode, Health};
 use std::net::IpAddr;
 
 /// A rule of `postgres.access_rules` that rejects every login from a network of `postgres.clients`.

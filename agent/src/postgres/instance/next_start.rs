@@ -6,7 +6,7 @@ use super::required::{Item, RequiredSettings, Rule};
 use super::trial::{Objection, Trial};
 use crate::config::{Parameters, Settings};
 use pgaa_core::observed::StartObstacle;
-use pgaa_core::server_module::LIBRARIES;
+use pgaa_core::observed::server_module::LIBRARIES;
 use std::path::Path;
 
 /// Settings that take effect at a reload, which may not have come yet.

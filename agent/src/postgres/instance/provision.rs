@@ -21,7 +21,7 @@ use crate::trust::credentials::{CredentialsError, TlsFiles};
 use crate::trust::{Credentials, Identity};
 use nix::sys::statvfs::statvfs;
 use nix::unistd::geteuid;
-use pgaa_core::observed::DiskFacts;
+use pgaa_core::wal_guard::DiskFacts;
 use std::fs;
 use std::io;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};

@@ -8,7 +8,7 @@ use super::owner::Owner;
 use super::provision::{ProvisionError, wal_disk};
 use crate::config::Settings;
 use crate::durable;
-use pgaa_core::sizing::{Resources, SizedParameter, sized_parameters};
+use pgaa_core::doctor::sizing::{Resources, SizedParameter, sized_parameters};
 use std::fs;
 use std::num::NonZero;
 use std::path::Path;

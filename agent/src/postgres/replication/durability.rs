@@ -1,6 +1,6 @@
 //! Commits that wait for other nodes: whom they wait for, how far those are, and the end of such a wait.
 //!
-//! Decides nothing (`pgaa_core::durability` does).
+//! Decides nothing (`pgaa_core::failover::durability` does).
 
 use super::Replication;
 use crate::postgres::client::purpose::Purpose;

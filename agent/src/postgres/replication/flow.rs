@@ -3,7 +3,7 @@
 use super::Replication;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{SqlError, column, sql};
-use pgaa_core::flow::{DEFAULT_MAX_LAG_S, FlowReading};
+use pgaa_core::replication::flow::{DEFAULT_MAX_LAG_S, FlowReading};
 
 impl Replication {
     /// `subscribers` are the names of their subscriptions.

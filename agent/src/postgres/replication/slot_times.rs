@@ -1,4 +1,4 @@
-//! Tells whether the slots of this server are the ones they were (see `pgaa_core::births`).
+//! Tells whether the slots of this server are the ones they were (see `pgaa_core::replication::slot_identity`).
 //!
 //! Each slot has a directory of its own below `pg_replslot`, made with it and removed with it.
 
@@ -7,8 +7,8 @@ use crate::config::Settings;
 use crate::durable;
 use crate::postgres::client::session::SqlError;
 use log::warn;
-use pgaa_core::births::{FileIdentity, SlotIdentities};
 use pgaa_core::observed::SlotFacts;
+use pgaa_core::replication::slot_identity::{FileIdentity, SlotIdentities};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;

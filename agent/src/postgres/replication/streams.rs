@@ -5,7 +5,7 @@ use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{SqlError, scalar, sql};
 use crate::postgres::client::wire::WireError;
 use crate::postgres::source::{Source, SourceError};
-use pgaa_core::stall::{LockOwner, SenderObservation, StreamProcess};
+use pgaa_core::replication::stall::{LockOwner, SenderObservation, StreamProcess};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::time::Duration;

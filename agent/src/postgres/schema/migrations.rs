@@ -102,8 +102,8 @@ mod tests {
     #[test]
     fn the_core_knows_which_migrations_replicate_tables() {
         let name = |number: u32| MIGRATIONS[number as usize - 1].script.name;
-        assert!(name(pgaa_core::roles::SINCE).ends_with("_roles"));
+        assert!(name(pgaa_core::plan::roles::SINCE).ends_with("_roles"));
         assert!(name(pgaa_core::rows::incident::SINCE).ends_with("_incidents"));
-        assert!(name(pgaa_core::upgrade::SHARED_FORMAT).ends_with("_servers"));
+        assert!(name(pgaa_core::cluster::versions::SHARED_FORMAT).ends_with("_servers"));
     }
 }

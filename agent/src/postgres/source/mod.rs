@@ -14,10 +14,9 @@ pub use reader::{SnapshotReader, SourceTable, TableSinceSnapshot};
 pub use restore::copy_jobs;
 
 use crate::config::Settings;
-use crate::postgres::client::conninfo;
-use crate::postgres::client::pinned;
 use crate::postgres::client::session::APPLICATION_NAME;
 use crate::postgres::client::wire::{Wire, WireError};
+use crate::postgres::client::{conninfo, pinned};
 use pgaa_core::conflicts::Commit;
 use pgaa_core::ids::Lsn;
 use std::fs::File;

@@ -10,7 +10,7 @@ use crate::postgres::client::session::{Session, SqlError, column, scalar, sql};
 use crate::postgres::ddl::sequences;
 use crate::postgres::{USER_SET, schema};
 use pgaa_core::observed::{ReplicaTrigger, SequenceFacts, TableFacts};
-use pgaa_core::unreplicated::{Unreplicated, UnreplicatedKind};
+use pgaa_core::schema::unreplicated::{Unreplicated, UnreplicatedKind};
 use ring::digest::{Context, SHA256};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

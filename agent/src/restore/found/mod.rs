@@ -20,7 +20,7 @@ use crate::failpoint;
 use crate::postgres::instance::server::{self, Server};
 use anyhow::{Context, bail};
 use jiff::Timestamp;
-use pgaa_core::mesh_config::MeshConfig;
+use pgaa_core::cluster::mesh_config::MeshConfig;
 use pgaa_core::restore::Target;
 use pgaa_core::restore::found::{MeshRestoreState, RestoreStep, Role};
 use pgaa_core::time::Wall;

@@ -1,6 +1,6 @@
 //! The last hour of lag and conflicts, in memory.
 
-use pgaa_core::record::EdgeState;
+use pgaa_core::cluster::record::EdgeState;
 use pgaa_core::status::StatusReport;
 use pgaa_core::time::Mono;
 use std::collections::VecDeque;

@@ -17,7 +17,8 @@ use crate::events::Event;
 use crate::words;
 use jiff::tz::TimeZone;
 use maud::{DOCTYPE, Markup, html};
-use pgaa_core::status::{Health, StatusReport};
+use pgaa_core::finding::Health;
+use pgaa_core::status::StatusReport;
 use pgaa_core::time::Wall;
 use std::time::Duration;
 

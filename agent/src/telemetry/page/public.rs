@@ -2,7 +2,7 @@
 //! replaced by a fixed one.
 
 use crate::events::{Event, EventKind};
-use pgaa_core::status::{Finding, FindingCode};
+use pgaa_core::finding::{Finding, FindingCode};
 use strum::{EnumMessage, IntoEnumIterator};
 
 const STATUS: &str = "pgaa-agent status";

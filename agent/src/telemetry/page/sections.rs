@@ -4,12 +4,13 @@ use super::{Tone, public, utc_time};
 use crate::events::{Event, EventKind, Severity};
 use crate::words;
 use maud::{Markup, html};
+use pgaa_core::cluster::reachability::Reach;
+use pgaa_core::cluster::record::EdgeState;
+use pgaa_core::cluster::state::NodeState;
+use pgaa_core::finding::{FindingCode, Health};
 use pgaa_core::ids::NodeId;
-use pgaa_core::observed::Reach;
-use pgaa_core::record::EdgeState;
-use pgaa_core::state::NodeState;
 use pgaa_core::status::shared::{MemberFinding, additional_findings};
-use pgaa_core::status::{EdgeRow, FindingCode, Health, MemberReport, StatusReport};
+use pgaa_core::status::{EdgeRow, MemberReport, StatusReport};
 use std::collections::BTreeMap;
 
 /// The newest events are shown.

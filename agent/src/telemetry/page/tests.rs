@@ -4,10 +4,11 @@ use super::history::BUCKETS;
 use super::*;
 use crate::cli::render::fixture;
 use crate::events::Severity;
+use pgaa_core::cluster::reachability::Reach;
+use pgaa_core::cluster::record::EdgeState;
+use pgaa_core::finding::{Finding, FindingCode, ReportedCode};
 use pgaa_core::ids::NodeId;
-use pgaa_core::observed::Reach;
-use pgaa_core::record::EdgeState;
-use pgaa_core::status::{EdgeRow, Finding, FindingCode, MemberReport, ReportedCode, shared};
+use pgaa_core::status::{EdgeRow, MemberReport, shared};
 use pgaa_core::time::Mono;
 use uuid::Uuid;
 

@@ -7,7 +7,7 @@ use crate::server::SERVER_BIN;
 use crate::session::Session;
 use anyhow::{Result, ensure};
 use pgaa_agent::postgres::instance::sizing::machine_resources;
-use pgaa_core::sizing::sized_parameters;
+use pgaa_core::doctor::sizing::sized_parameters;
 use std::fs;
 use std::time::Duration;
 

@@ -6,7 +6,7 @@ use crate::machine::{Machine, words};
 use crate::seconds;
 use crate::yard::{Yard, play};
 use anyhow::{Context, Result, ensure};
-use pgaa_core::state::NodeState;
+use pgaa_core::cluster::state::NodeState;
 use pgaa_core::status::StatusReport;
 
 /// What a copy tells its operator to do, as far as it can be typed here.

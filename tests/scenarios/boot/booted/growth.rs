@@ -6,8 +6,8 @@ use crate::machine::Machine;
 use crate::seconds;
 use crate::yard::{Yard, play, play_with, user_data};
 use anyhow::{Context, Result, ensure};
-use pgaa_core::observed::Reach;
-use pgaa_core::state::NodeState;
+use pgaa_core::cluster::reachability::Reach;
+use pgaa_core::cluster::state::NodeState;
 use std::cell::Cell;
 
 #[test]

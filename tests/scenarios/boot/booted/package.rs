@@ -8,7 +8,7 @@ use crate::seconds;
 use crate::yard::{Yard, play, play_with};
 use anyhow::{Result, ensure};
 use pgaa_agent::postgres::newest_migration;
-use pgaa_core::state::NodeState;
+use pgaa_core::cluster::state::NodeState;
 use pgaa_harness::release;
 use pgaa_harness::workload::token;
 use std::path::Path;

@@ -7,7 +7,7 @@ use crate::machine::Machine;
 use crate::seconds;
 use crate::yard::{VERSION, Yard, alone, filled, play_with};
 use anyhow::{Context, Result, ensure};
-use pgaa_core::status::Health;
+use pgaa_core::finding::Health;
 
 #[test]
 fn a_machine_installs_the_package_at_its_first_boot() -> Result<()> {

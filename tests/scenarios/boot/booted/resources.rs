@@ -7,8 +7,8 @@ use crate::machine::Machine;
 use crate::seconds;
 use crate::yard::{Yard, alone, play, play_with, user_data};
 use anyhow::{Context, Result, ensure};
-use pgaa_core::state::NodeState;
-use pgaa_core::status::{Finding, Health};
+use pgaa_core::cluster::state::NodeState;
+use pgaa_core::finding::{Finding, Health};
 use std::path::Path;
 
 /// A file system of its own for PostgreSQL, too small for a cluster.

@@ -241,7 +241,7 @@ fn await_restorable(yard: &Yard, machine: &Machine) -> Result<String> {
 fn problems(machine: &Machine) -> Result<Vec<String>> {
     let findings = machine.status()?.findings.into_iter();
     let problems = findings
-        .filter(|it| it.severity > pgaa_core::status::Health::Ok && !it.code.starts_with("clock"));
+        .filter(|it| it.severity > pgaa_core::finding::Health::Ok && !it.code.starts_with("clock"));
     Ok(problems
         .map(|it| format!("{}: {}", it.code, it.text))
         .collect())

@@ -7,7 +7,7 @@ use crate::machine::Machine;
 use crate::seconds;
 use crate::yard::Yard;
 use anyhow::{Context, Result, ensure};
-use pgaa_core::state::NodeState;
+use pgaa_core::cluster::state::NodeState;
 
 /// The token that a member creates.
 pub(super) fn create_token(member: &Machine) -> Result<String> {

@@ -5,7 +5,7 @@ use crate::restore::backups::sql_at;
 use crate::{ASSEMBLY_MAX, RECOVERY_MAX, seconds};
 use anyhow::{Context, Result, ensure};
 use pgaa_core::backup::coverage::Restorable;
-use pgaa_core::status::Health;
+use pgaa_core::finding::Health;
 use pgaa_core::time::Wall;
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::command::{output, run, server_directory};

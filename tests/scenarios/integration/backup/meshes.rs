@@ -4,7 +4,7 @@ use super::loss::{await_window, restored_notes, start, time};
 use super::{BACKUP_MAX, covered, posix, report, shared};
 use crate::{ASSEMBLY_MAX, seconds};
 use anyhow::{Context, Result, ensure};
-use pgaa_core::status::Health;
+use pgaa_core::finding::Health;
 use pgaa_harness::answers::await_answer;
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::command::{output, run, server_directory};

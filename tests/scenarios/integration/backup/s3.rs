@@ -5,8 +5,8 @@ use super::trouble::{SERVER_KEEPS_MB, WAITING_MAX_MB, complete_one, stays_bounde
 use super::{BACKUP_MAX, covered, report, says, well};
 use crate::{ASSEMBLY_MAX, seconds};
 use anyhow::{Context, Result, ensure};
+use pgaa_core::finding::Health;
 use pgaa_core::restore::proof::Proof;
-use pgaa_core::status::Health;
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::command::{as_server_in, clean, output, run, server_file};
 use pgaa_harness::load::{Load, Rate, Workload, create_tables};

@@ -4,7 +4,7 @@ use super::{await_problems, command, problems, succeeds};
 use crate::{ASSEMBLY_MAX, seconds};
 use anyhow::{Result, ensure};
 use pgaa_agent::postgres::instance::sizing::machine_resources;
-use pgaa_core::sizing::sized_parameters;
+use pgaa_core::doctor::sizing::sized_parameters;
 use pgaa_harness::node::NodeConfig;
 use pgaa_harness::scenario::play_unstarted;
 

@@ -9,7 +9,7 @@ mod trials;
 
 use crate::seconds;
 use anyhow::{Result, ensure};
-use pgaa_core::status::Health;
+use pgaa_core::finding::Health;
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::command::{as_server, output};
 use pgaa_harness::node::Node;

@@ -2,7 +2,7 @@
 
 use crate::{ASSEMBLY_MAX, RECOVERY_MAX, seconds};
 use anyhow::{Context, Result, ensure};
-use pgaa_core::state::NodeState;
+use pgaa_core::cluster::state::NodeState;
 use pgaa_harness::answers::await_answer;
 use pgaa_harness::command::server_file;
 use pgaa_harness::node::Node;

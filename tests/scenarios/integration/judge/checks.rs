@@ -12,7 +12,8 @@ use super::tables::{ROW_JSON, Table};
 use super::trial::{Trial, poll};
 use crate::{RECOVERY_MAX, seconds};
 use anyhow::{Result, ensure};
-use pgaa_core::status::{Health, StatusReport};
+use pgaa_core::finding::Health;
+use pgaa_core::status::StatusReport;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// So many keys are printed in full for each kind of violation.

@@ -5,7 +5,7 @@ mod upgrade;
 
 use crate::{ASSEMBLY_MAX, RECOVERY_MAX, seconds};
 use anyhow::{Context, Result, ensure};
-use pgaa_core::status::Health;
+use pgaa_core::finding::Health;
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::command::run;
 use pgaa_harness::load::{Load, Rate};

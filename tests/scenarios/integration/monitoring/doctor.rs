@@ -4,7 +4,7 @@ use super::stage::play_watched;
 use crate::RECOVERY_MAX;
 use anyhow::{Context, Result, ensure};
 use pgaa_core::doctor::{CheckLine, Checkup};
-use pgaa_core::status::Health;
+use pgaa_core::finding::Health;
 use pgaa_harness::command::output;
 use pgaa_harness::node::Node;
 use pgaa_harness::scenario::play_unstarted;

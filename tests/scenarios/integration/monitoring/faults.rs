@@ -6,7 +6,7 @@ use Remedy::{Described, Printed};
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use pgaa_core::status::Finding;
+use pgaa_core::finding::Finding;
 use pgaa_harness::answers::await_admin_answer;
 use pgaa_harness::command::server_file;
 use pgaa_harness::node::Node;

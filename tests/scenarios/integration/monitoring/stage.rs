@@ -3,7 +3,7 @@
 use super::prometheus::Prometheus;
 use crate::{ASSEMBLY_MAX, RECOVERY_MAX};
 use anyhow::{Result, ensure};
-use pgaa_core::status::{Finding, Health};
+use pgaa_core::finding::{Finding, Health};
 use pgaa_harness::answers::await_admin_answer;
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::command::{as_server_in, run};

@@ -6,7 +6,7 @@ use crate::keyless::await_ok;
 use crate::last_write::{apart, await_rows};
 use crate::verify::verify;
 use anyhow::{Context, Result, ensure};
-use pgaa_core::status::Health;
+use pgaa_core::finding::Health;
 use pgaa_harness::answers::{await_admin_answer, await_answer};
 use std::thread;
 

@@ -8,7 +8,7 @@ mod shop;
 
 use crate::{ASSEMBLY_MAX, RECOVERY_MAX, seconds};
 use anyhow::{Result, ensure};
-use pgaa_core::status::Health;
+use pgaa_core::finding::Health;
 use pgaa_harness::cluster::{Cluster, built_agent};
 use pgaa_harness::command::{server_directory, server_file};
 use pgaa_harness::load::{Load, Rate};

@@ -5,7 +5,7 @@ use super::{SUM, equal, now, open_shop, succeed, succeeded};
 use crate::last_write::await_rows;
 use crate::{ASSEMBLY_MAX, seconds};
 use anyhow::{Result, ensure};
-use pgaa_core::state::NodeState;
+use pgaa_core::cluster::state::NodeState;
 use pgaa_harness::cluster::{Cluster, waiting};
 use pgaa_harness::command::output;
 use pgaa_harness::node::{Node, NodeConfig};

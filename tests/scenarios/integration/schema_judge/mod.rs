@@ -186,7 +186,8 @@ fn ensure_same(cluster: &Cluster, nodes: &[&Node]) -> Result<()> {
         for node in nodes {
             let mut findings = node.status()?.findings;
             // Test nodes have no time source.
-            findings.retain(|it| it.severity > pgaa_core::status::Health::Ok && it.code != "clock");
+            findings
+                .retain(|it| it.severity > pgaa_core::finding::Health::Ok && it.code != "clock");
             ensure!(findings.is_empty(), "{}: {findings:?}", node.name());
         }
         Ok(())

@@ -9,7 +9,8 @@ use pgaa_agent::config::{
 use pgaa_agent::postgres::Postgres;
 use pgaa_agent::postgres::client::conninfo::Remote;
 use pgaa_core::ids::{Name, NodeId};
-use pgaa_core::policy::{ConflictResolution, FoundingSet, Policy, SlotPolicy};
+use pgaa_core::policy::{ConflictResolution, FoundingSet, Policy};
+use pgaa_core::wal_guard::SlotPolicy;
 use pgaa_harness::command::{as_server, call, run, server_directory, server_file, tail};
 use pgaa_harness::process::Daemon;
 use pgaa_harness::server::SERVER_BIN;

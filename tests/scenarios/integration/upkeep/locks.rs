@@ -3,7 +3,7 @@
 use super::{NOTE, NOTES, await_event, await_row, has_event, play_on};
 use crate::{RECOVERY_MAX, seconds};
 use anyhow::{Result, ensure};
-use pgaa_core::state::NodeState;
+use pgaa_core::cluster::state::NodeState;
 use pgaa_harness::administrator::{self, LOCAL, REPLICATED, tool};
 use pgaa_harness::answers::await_answer;
 use pgaa_harness::command::run;

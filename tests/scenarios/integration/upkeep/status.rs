@@ -5,7 +5,7 @@ use crate::home::{HOME_MODE, await_home};
 use crate::keyless::await_ok;
 use crate::{ASSEMBLY_MAX, RECOVERY_MAX};
 use anyhow::{Context, Result, ensure};
-use pgaa_core::status::Health;
+use pgaa_core::finding::Health;
 use pgaa_harness::answers::await_answer;
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::command::call;

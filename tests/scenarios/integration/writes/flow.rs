@@ -3,7 +3,7 @@
 use super::play_with;
 use crate::seconds;
 use anyhow::{Result, ensure};
-use pgaa_core::flow::FlowReport;
+use pgaa_core::replication::flow::FlowReport;
 use pgaa_harness::answers::await_answer;
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::load::{Load, Rate};

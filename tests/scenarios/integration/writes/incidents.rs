@@ -3,8 +3,8 @@
 use super::{await_checked, play_with};
 use crate::seconds;
 use anyhow::{Context, Result, ensure};
+use pgaa_core::finding::Health;
 use pgaa_core::rows::incident::IncidentCounts;
-use pgaa_core::status::Health;
 use pgaa_harness::answers::await_answer;
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::node::Node;

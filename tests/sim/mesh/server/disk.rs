@@ -3,8 +3,9 @@
 
 use super::{Servers, Slot};
 use pgaa_core::ids::NodeId;
-use pgaa_core::observed::{DiskFacts, Fact};
+use pgaa_core::observed::Fact;
 use pgaa_core::time::Mono;
+use pgaa_core::wal_guard::DiskFacts;
 use std::time::Duration;
 
 /// What each entry of the WAL takes.

@@ -2,13 +2,13 @@
 
 use super::fixture::*;
 use crate::clock::{ClockCause, ClockReading, ClockSource, ClockVerdict, PairReading};
-use crate::lifecycle::Stage;
-use crate::observed::Reach;
+use crate::cluster::lifecycle::Stage;
+use crate::cluster::reachability::Reach;
+use crate::cluster::record::JoinPhase;
+use crate::cluster::state::NodeState;
+use crate::finding::Finding;
 use crate::plan::clock::{clock_findings, odd_clocks, pair_offsets, unready_reason};
 use crate::plan::state_of;
-use crate::record::JoinPhase;
-use crate::state::NodeState;
-use crate::status::Finding;
 use crate::time::Mono;
 use std::collections::BTreeMap;
 

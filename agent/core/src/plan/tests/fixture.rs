@@ -1,14 +1,16 @@
 //! A model of three nodes that the tests bend.
 
 use super::super::*;
-use crate::check::check_plan;
+use crate::cluster::reachability::Reach;
+use crate::cluster::record::{EdgeReport, EdgeState, Endpoints, JoinPhase, NodeRecord, Versions};
+use crate::cluster::roster::{Decree, FoundingMember};
+use crate::cluster::state::NodeState;
 use crate::ids::{ClusterId, Lsn, Name, Ordinal, subscription_name};
-use crate::observed::{DiskFacts, HeartbeatFacts, Reach, SlotFacts, SubscriptionFacts};
-use crate::policy::{ConflictResolution, FoundingSet, SlotPolicy};
-use crate::record::{EdgeReport, EdgeState, Endpoints, JoinPhase, NodeRecord, Versions};
-use crate::roster::{Decree, FoundingMember};
-use crate::state::NodeState;
+use crate::observed::{HeartbeatFacts, SlotFacts, SubscriptionFacts};
+use crate::plan::check::check_plan;
+use crate::policy::{ConflictResolution, FoundingSet};
 use crate::time::Wall;
+use crate::wal_guard::{DiskFacts, SlotPolicy};
 use std::net::SocketAddr;
 use uuid::Uuid;
 

@@ -1,13 +1,15 @@
 //! What the slot guard does and says, given disks and slots.
 
 use super::fixture::{NOW, World, epoch, node, pglogical_name};
-use crate::action::Action;
-use crate::check::{PlanViolation, check_plan};
+use crate::cluster::lifecycle::Stage;
+use crate::cluster::reachability::Reach;
 use crate::ids::subscription_name;
-use crate::lifecycle::Stage;
-use crate::observed::{DiskFacts, Fact, Reach, SlotFacts};
+use crate::observed::{Fact, SlotFacts};
 use crate::plan::Plan;
+use crate::plan::action::Action;
+use crate::plan::check::{PlanViolation, check_plan};
 use crate::time::Mono;
+use crate::wal_guard::DiskFacts;
 
 const GB: u64 = 1_000_000_000;
 

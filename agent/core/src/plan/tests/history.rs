@@ -1,11 +1,11 @@
 //! Databases that were rolled back, this node's and others'.
 
 use super::fixture::{World, epoch, node, record};
-use crate::history::History;
+use crate::cluster::history::History;
+use crate::cluster::lifecycle::Stage;
+use crate::cluster::record::{EdgeState, JoinPhase, NodeRecord};
+use crate::cluster::state::NodeState;
 use crate::ids::{DataEpoch, Lsn};
-use crate::lifecycle::Stage;
-use crate::record::{EdgeState, JoinPhase, NodeRecord};
-use crate::state::NodeState;
 use uuid::Uuid;
 
 const MB: u64 = 1 << 20;

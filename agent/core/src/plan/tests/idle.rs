@@ -1,5 +1,5 @@
 use super::*;
-use crate::idle::IdleTimer;
+use crate::reconcile::idle::IdleTimer;
 use std::time::Duration;
 
 fn is_idle(timer: &mut IdleTimer, world: &World, second: u64) -> bool {

@@ -1,11 +1,12 @@
 //! What status says of the other members: who doesn't answer, and who can't apply this node's changes.
 
 use super::fixture::*;
+use crate::cluster::reachability::Reach;
+use crate::cluster::record::EdgeState;
 use crate::conflicts::report::ConflictsReport;
-use crate::observed::{ApplyFailure, Reach};
+use crate::observed::ApplyFailure;
 use crate::plan::{edge_reports, make_plan};
-use crate::record::EdgeState;
-use crate::report::{StatusInputs, build_report};
+use crate::reconcile::report::{StatusInputs, build_report};
 use crate::rows::RowsView;
 use crate::status::{AnsweredBy, StatusReport};
 use crate::time::Wall;
@@ -37,7 +38,7 @@ fn status(world: &World) -> StatusReport {
         oldest_transaction_ms: None,
         home: Default::default(),
         durability: None,
-        flow: crate::flow::FlowReport::default(),
+        flow: crate::replication::flow::FlowReport::default(),
     };
     world.with_inputs(|inputs| build_report(inputs, &make_plan(inputs), around))
 }

@@ -1,15 +1,15 @@
 //! Leaving, and what others do about a node that is gone.
 
 use super::fixture::{NOW, World, epoch, link, name, node, record};
-use crate::action::Action;
+use crate::cluster::lifecycle::Stage;
+use crate::cluster::membership::MemberChange;
+use crate::cluster::reachability::Reach;
+use crate::cluster::record::{EdgeReport, EdgeState, JoinPhase};
+use crate::cluster::roster::Tombstone;
+use crate::cluster::state::NodeState;
 use crate::ids::{LineageId, Ordinal};
-use crate::lifecycle::Stage;
-use crate::membership::MemberChange;
-use crate::observed::Reach;
+use crate::plan::action::Action;
 use crate::plan::recorded_edges;
-use crate::record::{EdgeReport, EdgeState, JoinPhase};
-use crate::roster::Tombstone;
-use crate::state::NodeState;
 use crate::time::Mono;
 use uuid::Uuid;
 

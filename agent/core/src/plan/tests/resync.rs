@@ -1,16 +1,17 @@
 //! Edges that have lost what they need next, and what this node does about it.
 
 use super::fixture::{NOW, World, epoch, name, node, pglogical_name, record};
-use crate::action::Action;
-use crate::beats;
-use crate::check::{PlanViolation, check_plan};
+use crate::cluster::heartbeat_series;
+use crate::cluster::lifecycle::Stage;
+use crate::cluster::reachability::Reach;
+use crate::cluster::record::{EdgeState, NodeRecord};
+use crate::cluster::state::NodeState;
 use crate::ids::{KeyPrint, subscription_name};
-use crate::lifecycle::Stage;
-use crate::observed::{Fact, HeartbeatFacts, Reach};
+use crate::observed::{Fact, HeartbeatFacts};
 use crate::plan::Plan;
-use crate::publish::{Publication, PublishedFacts, Publisher, next_publication};
-use crate::record::{EdgeState, NodeRecord};
-use crate::state::NodeState;
+use crate::plan::action::Action;
+use crate::plan::check::{PlanViolation, check_plan};
+use crate::reconcile::publish::{Publication, PublishedFacts, Publisher, next_publication};
 use crate::time::{Now, Wall};
 
 impl World {
@@ -59,10 +60,10 @@ fn a_heartbeat_of_a_series_that_nobody_told_of_vouches_for_nothing() {
     let mut world = World::converged();
     let state = |world: &World| world.with_inputs(crate::plan::edge_reports)[&node(2)].state;
     let beats = &mut world.postgres_mut().heartbeats;
-    beats.get_mut(&node(2)).unwrap().number = beats::series_floor(4) + 1;
-    world.record_mut(2).heartbeat = beats::series_floor(3) + 9_000;
+    beats.get_mut(&node(2)).unwrap().number = heartbeat_series::series_floor(4) + 1;
+    world.record_mut(2).heartbeat = heartbeat_series::series_floor(3) + 9_000;
     assert_eq!(state(&world), EdgeState::Connecting, "an old record");
-    world.record_mut(2).heartbeat = beats::series_floor(4);
+    world.record_mut(2).heartbeat = heartbeat_series::series_floor(4);
     assert_eq!(state(&world), EdgeState::Replicating);
     world.record_mut(2).slots_for.remove(&node(1));
     assert_eq!(state(&world), EdgeState::NeedsResync);
@@ -108,7 +109,7 @@ fn news(world: &mut World, previous: &NodeRecord) -> NodeRecord {
 fn heartbeats_begin_a_series_with_each_look_that_finds_slots_otherwise() {
     let mut world = World::converged();
     let mut old = record(1);
-    old.heartbeat = beats::series_floor(3) + 9_000;
+    old.heartbeat = heartbeat_series::series_floor(3) + 9_000;
     let unseen = std::mem::replace(
         &mut world.observed.postgres,
         Fact::Unknown("it does not answer".to_owned()),
@@ -118,11 +119,11 @@ fn heartbeats_begin_a_series_with_each_look_that_finds_slots_otherwise() {
     assert_eq!(world.memory.series, None);
     world.observed.postgres = unseen;
     let looked = news(&mut world, &blind);
-    assert_eq!(looked.heartbeat, beats::series_floor(4));
+    assert_eq!(looked.heartbeat, heartbeat_series::series_floor(4));
     // A heartbeat more is no news.
     let beat = HeartbeatFacts {
         epoch: epoch(1),
-        number: beats::series_floor(4) + 1,
+        number: heartbeat_series::series_floor(4) + 1,
         sent_at: Wall(0),
         lag_ms: 0,
         seen_at: NOW,
@@ -133,13 +134,13 @@ fn heartbeats_begin_a_series_with_each_look_that_finds_slots_otherwise() {
     let slots = &mut world.postgres_mut().slots;
     slots.get_mut(&World::slot_name(2)).unwrap().recreated = true;
     let lost = news(&mut world, &looked);
-    assert_eq!(lost.heartbeat, beats::series_floor(5));
+    assert_eq!(lost.heartbeat, heartbeat_series::series_floor(5));
     assert_eq!(published(&world, &lost), Publication::Unchanged);
     // One that is gone with its member is not.
     world.postgres_mut().slots.remove(&World::slot_name(3));
     world.roster.as_mut().unwrap().records.remove(&node(3));
     let left = news(&mut world, &lost);
-    assert_eq!(beats::series_of(left.heartbeat), 5);
+    assert_eq!(heartbeat_series::series_of(left.heartbeat), 5);
 }
 
 #[test]

@@ -1,9 +1,9 @@
 //! When roles are published, and what status says of those that can't be applied.
 
 use super::fixture::*;
-use crate::lifecycle::Stage;
-use crate::roles::{SINCE, are_due};
-use crate::state::NodeState;
+use crate::cluster::lifecycle::Stage;
+use crate::cluster::state::NodeState;
+use crate::plan::roles::{SINCE, are_due};
 use crate::time::Mono;
 use std::time::Duration;
 

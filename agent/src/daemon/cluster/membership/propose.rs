@@ -1,6 +1,6 @@
 //! Brings a change of the membership to a decision: asks the members, and tells them what was decided.
 //!
-//! Must not decide: `pgaa_core::membership::proposer` does.
+//! Must not decide: `pgaa_core::cluster::membership::proposer` does.
 
 use super::apply_decided;
 use crate::daemon::cluster::exchange;
@@ -11,11 +11,11 @@ use crate::peer::{MembershipAnswer, MembershipQuestion, MembershipRequest, PeerE
 use crate::trust::keys::KeySet;
 use anyhow::{Context, bail};
 use log::{debug, info};
+use pgaa_core::cluster::membership::proposer::{Proposer, ProposerStep, TooFew};
+use pgaa_core::cluster::membership::{MemberChange, MemberVerdict, VoteRequest};
+use pgaa_core::cluster::roster::Roster;
 use pgaa_core::ids::{LineageId, NodeId};
-use pgaa_core::membership::proposer::{Proposer, ProposerStep, TooFew};
-use pgaa_core::membership::{MemberChange, MemberVerdict, VoteRequest};
 use pgaa_core::quorum::is_majority;
-use pgaa_core::roster::Roster;
 use rand::RngExt;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

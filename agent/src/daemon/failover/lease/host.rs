@@ -1,4 +1,4 @@
-//! This node as the protocol in `pgaa_core::home_lease` sees it. Makes no choices.
+//! This node as the protocol in `pgaa_core::failover::home_lease` sees it. Makes no choices.
 
 use crate::config::{NetworkProfile, WriteMode};
 use crate::daemon::failover::{home::is_disk_full, pings};
@@ -8,14 +8,14 @@ use crate::daemon::state::context::FailoverContext;
 use crate::peer::PeerError;
 use crate::postgres::{Flush, HomeConnection};
 use log::debug;
-use pgaa_core::home_lease::{
+use pgaa_core::cluster::lifecycle::Stage;
+use pgaa_core::cluster::membership::membership_voters;
+use pgaa_core::cluster::roster::Roster;
+use pgaa_core::failover::home_lease::{
     HomeLeaseHost, HomeLeaseView, HomeRequest, LeasePace, Phase, Positions, Readiness, Renewal,
     Reply, ServerLease, Voter,
 };
 use pgaa_core::ids::{Lsn, NodeId, pglogical_node_name};
-use pgaa_core::lifecycle::Stage;
-use pgaa_core::membership::membership_voters;
-use pgaa_core::roster::Roster;
 use pgaa_core::time::{Mono, Wall};
 use std::collections::BTreeMap;
 use std::fmt::Display;

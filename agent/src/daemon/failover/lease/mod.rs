@@ -1,4 +1,4 @@
-//! Runs the lease of the home, where `[writes]` asks for one. `pgaa_core::home_lease` decides.
+//! Runs the lease of the home, where `[writes]` asks for one. `pgaa_core::failover::home_lease` decides.
 
 mod host;
 mod report;
@@ -18,7 +18,7 @@ use crate::postgres::HomeConnection;
 use anyhow::{Context, bail, ensure};
 use host::OTHER_MODE;
 use log::{debug, warn};
-use pgaa_core::home_lease::{self, HomeLeaseHost, HomeRequest, HomeResponse};
+use pgaa_core::failover::home_lease::{self, HomeLeaseHost, HomeRequest, HomeResponse};
 use pgaa_core::ids::NodeId;
 use std::convert::Infallible;
 use std::sync::Arc;

@@ -2,10 +2,10 @@
 
 use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::context::FailoverContext;
-use pgaa_core::home_lease::Obstacle;
+use pgaa_core::cluster::lifecycle::Stage;
+use pgaa_core::failover::home_lease::Obstacle;
+use pgaa_core::finding::{Finding, FindingCode, Health};
 use pgaa_core::ids::NodeId;
-use pgaa_core::lifecycle::Stage;
-use pgaa_core::status::{Finding, FindingCode, Health};
 use std::time::Duration;
 
 /// A planned move or an election takes less.
@@ -50,7 +50,7 @@ fn replay_progress(node: &FailoverContext) -> Option<String> {
         .reduce(|sum, bytes| sum + bytes)?;
     let rest = match bytes {
         0 => "the last transactions are being applied".to_owned(),
-        _ => format!("{} are left", pgaa_core::guard::format_size(bytes)),
+        _ => format!("{} are left", pgaa_core::wal_guard::format_size(bytes)),
     };
     Some(format!(
         "it is elected, and first applies what it has received; {rest}"

@@ -9,13 +9,13 @@ use crate::daemon::state::member_votes::UndecidedChange;
 use crate::events::EventKind;
 use crate::peer::Refusal;
 use log::warn;
+use pgaa_core::cluster::lifecycle::Stage;
+use pgaa_core::cluster::roster::Roster;
 use pgaa_core::ids::NodeId;
 use pgaa_core::join::{
     JoinLeaseRequest, Lease, LeaseAnswer, LeaseKind, LeaseVerdict, RequesterState, StepAnswer,
     StepRefusal, StepRequest, relied_on,
 };
-use pgaa_core::lifecycle::Stage;
-use pgaa_core::roster::Roster;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -74,7 +74,7 @@ pub async fn answer_request(
         request.kind,
         LeaseKind::Acquire | LeaseKind::AcquireForResync
     );
-    if begins && let Some(reason) = pgaa_core::upgrade::join_obstacle(&roster, from) {
+    if begins && let Some(reason) = pgaa_core::cluster::versions::join_obstacle(&roster, from) {
         verdict = LeaseVerdict::Denied {
             holder: None,
             reason,

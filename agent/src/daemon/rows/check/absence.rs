@@ -2,12 +2,12 @@
 //! is back.
 
 use crate::daemon::rows::participants::Participants;
+use pgaa_core::cluster::reachability::Reach;
+use pgaa_core::cluster::record::{EdgeReport, EdgeState};
+use pgaa_core::cluster::roster::Roster;
+use pgaa_core::cluster::state::NodeState;
 use pgaa_core::ids::{Lsn, NodeId};
-use pgaa_core::observed::Reach;
-use pgaa_core::record::{EdgeReport, EdgeState};
-use pgaa_core::roster::Roster;
 use pgaa_core::rows::QueueReason;
-use pgaa_core::state::NodeState;
 use std::collections::{BTreeMap, BTreeSet};
 
 fn edge_between(roster: &Roster, subscriber: NodeId, provider: NodeId) -> Option<&EdgeReport> {

@@ -3,7 +3,7 @@
 use crate::daemon::state::context::RowsContext;
 use crate::daemon::state::periodic::Job;
 use anyhow::bail;
-use pgaa_core::status::FindingCode;
+use pgaa_core::finding::FindingCode;
 use std::time::Duration;
 
 const JOB: Job = Job::polling("comparing queued rows in time", Duration::from_secs(4))

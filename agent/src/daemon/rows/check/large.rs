@@ -9,8 +9,9 @@ use crate::daemon::state::rows::LargeRow;
 use crate::peer::{CheckAnswer, RowCheckRequest};
 use anyhow::{Context, bail};
 use pgaa_core::ids::NodeId;
-use pgaa_core::rows::ValuePart;
-use pgaa_core::rows::{Content, LARGE_ORDER_MAX, ORDER_MAX, Repair, RepairOutcome, RowValues};
+use pgaa_core::rows::{
+    Content, LARGE_ORDER_MAX, ORDER_MAX, Repair, RepairOutcome, RowValues, ValuePart,
+};
 use pgaa_core::time::Mono;
 use pgaa_core::verify::Key;
 use std::time::Duration;

@@ -28,10 +28,9 @@ use crate::postgres::QueuedRow;
 use anyhow::bail;
 use log::debug;
 use mesh::MemberRows;
-use pgaa_core::lifecycle::Stage;
-use pgaa_core::plan::follower_of_removed;
-use pgaa_core::record::EdgeState;
-use pgaa_core::roster::Roster;
+use pgaa_core::cluster::lifecycle::Stage;
+use pgaa_core::cluster::record::EdgeState;
+use pgaa_core::cluster::roster::{Roster, follower_of_removed};
 use pgaa_core::rows::{
     CheckedTable, MeshProgress, ORDERED_FOR, OverdueRepairs, QueueOutcome, QueueReason, QueuedKey,
     ReadTime, check_rows, queue_outcome,

@@ -12,7 +12,7 @@ use crate::daemon::state::context::RowsContext;
 use crate::daemon::state::periodic::Job;
 use crate::peer::{KeylessAnswer, KeylessCheckRequest};
 use anyhow::anyhow;
-use pgaa_core::status::FindingCode;
+use pgaa_core::finding::FindingCode;
 use std::sync::Arc;
 use std::time::Duration;
 

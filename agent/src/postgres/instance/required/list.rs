@@ -4,7 +4,7 @@ use super::{Item, Note, RequiredSettings, Rule, SettingInputs};
 use crate::postgres::instance::conf::{Assigned, split_list};
 use crate::postgres::instance::layout::LayoutKind;
 use pgaa_core::backup::archiving::DISCARD_COMMAND;
-use pgaa_core::guard;
+use pgaa_core::wal_guard;
 use std::path::Path;
 
 /// The list while it is made.
@@ -311,9 +311,9 @@ impl<'a> List<'a> {
     fn add_wal(&mut self) {
         self.add_archive();
         let policy = &self.inputs.settings.policy.slots;
-        let wanted = guard::backstop_limit_bytes(policy, &self.inputs.disk);
+        let wanted = wal_guard::backstop_limit_bytes(policy, &self.inputs.disk);
         let written = self.inputs.backstop_bytes;
-        let near = written.filter(|written| !guard::is_backstop_outdated(*written, wanted));
+        let near = written.filter(|written| !wal_guard::is_backstop_outdated(*written, wanted));
         let keep_mb = near.unwrap_or(wanted) / (1 << 20);
         if self.foreign_value("max_slot_wal_keep_size").is_none() && keep_mb > 0 {
             self.add(

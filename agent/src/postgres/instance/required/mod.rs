@@ -9,7 +9,7 @@ use super::layout::LayoutKind;
 use crate::config::{Parameters, Settings};
 use crate::postgres::instance::library::Preload;
 use crate::trust::credentials::TlsFiles;
-use pgaa_core::observed::DiskFacts;
+use pgaa_core::wal_guard::DiskFacts;
 use std::collections::BTreeMap;
 
 mod list;

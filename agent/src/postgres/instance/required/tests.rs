@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::config::{MachineFacts, Sources, load};
-use pgaa_core::server_module::ModuleProblem;
+use pgaa_core::observed::server_module::ModuleProblem;
 use std::fs;
 use std::path::{Path, PathBuf};
 

@@ -1,0 +1,61 @@
+//! When this node publishes and applies roles, and what is reported of those that can't be applied.
+//!
+//! Must not know what travels of a role, nor how: the functions of the schema `pgaa` do.
+
+use crate::cluster::lifecycle::Stage;
+use crate::cluster::state::NodeState;
+use crate::finding::{Finding, FindingCode, Health};
+use crate::plan::Inputs;
+use crate::text::abbreviate_names;
+use crate::time::Mono;
+use std::time::Duration;
+
+/// The migration with which a node can apply roles. A change for a table that a node lacks would stop
+/// its stream.
+pub const SINCE: u32 = 13;
+
+/// Between two attempts to apply what could not be applied.
+const RETRY: Duration = Duration::from_secs(10);
+
+/// How many problems are named.
+const NAMED_MAX: usize = 3;
+
+/// Is there something to do? `tried` is when it was done last.
+#[must_use]
+pub fn are_due(inputs: &Inputs<'_>, tried: Option<Mono>) -> bool {
+    let (Some(postgres), Some(roster)) = (inputs.observed.postgres.known(), inputs.roster) else {
+        return false;
+    };
+    let roles = &postgres.roles;
+    if inputs.lifecycle.stage != Stage::Ready
+        || inputs.lifecycle.quarantined.is_some()
+        || postgres.awaits_upgrade
+    {
+        return false;
+    }
+    if !roles.travel {
+        // A node that isn't ready may lack the slot through which it would get them.
+        return roster.members().iter().all(|member| {
+            let record = roster.records.get(member);
+            record.is_some_and(|r| r.state == NodeState::Ready && r.versions.schema >= SINCE)
+        });
+    }
+    let rested = tried.is_none_or(|tried| inputs.now.since(tried) >= RETRY);
+    roles.changed || (rested && !roles.problems.is_empty())
+}
+
+/// Names the roles that can't be applied here.
+#[must_use]
+pub fn role_finding(problems: &[String]) -> Option<Finding> {
+    let count = u64::try_from(problems.len()).unwrap_or(u64::MAX);
+    (!problems.is_empty()).then(|| Finding {
+        severity: Health::Degraded,
+        code: FindingCode::RolePending.into(),
+        text: format!(
+            "changes of roles can't be applied here yet: {}",
+            abbreviate_names(problems, count, NAMED_MAX)
+        ),
+        command: "correct the cause on this node, for example with REASSIGN OWNED and DROP OWNED"
+            .to_owned(),
+    })
+}
