@@ -2,7 +2,7 @@
 //!
 //! Only reads.
 
-use super::place::{DemoDirectory, NodeDirectory};
+use super::directory::{DemoDirectory, NodeDirectory};
 use super::state::DemoState;
 use super::watch::NodeFailed;
 use crate::postgres::instance::owner::Owner;

@@ -2,9 +2,9 @@
 //!
 //! Every process is written into the state file as soon as it runs.
 
+use super::directory::DemoDirectory;
 use super::interrupt::{Interrupt, Interrupted};
 use super::node::DemoNodePlan;
-use super::place::DemoDirectory;
 use super::ports::Reserved;
 use super::processes::ProcessIdentity;
 use super::progress::DemoProgress;

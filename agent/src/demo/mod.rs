@@ -4,11 +4,11 @@
 //! its own. It does by hand what systemd and cloud-init do on a machine, and nothing else: how
 //! nodes become a mesh is the agents' affair.
 
+mod directory;
 mod failure;
 mod interrupt;
 mod launch;
 mod node;
-mod place;
 mod ports;
 mod processes;
 mod progress;
@@ -24,9 +24,9 @@ pub use interrupt::Interrupted;
 use crate::postgres::instance::owner::Owner;
 use crate::trust::token::JoinToken;
 use anyhow::{Context, Error, Result, anyhow, ensure};
+use directory::DemoDirectory;
 use interrupt::Interrupt;
 use launch::{LaunchContext, launch_nodes};
-use place::DemoDirectory;
 use ports::{reserve_for, reserve_ports};
 use progress::{DemoProgress, Stream};
 use state::DemoState;

@@ -2,8 +2,8 @@
 //!
 //! The steps are those of a machine: provision, start, run. Must not wait for the mesh.
 
+use super::directory::{DemoDirectory, NodeDirectory};
 use super::interrupt::Interrupt;
-use super::place::{DemoDirectory, NodeDirectory};
 use super::ports::Reserved;
 use super::processes::ProcessIdentity;
 use super::render::agent_config;

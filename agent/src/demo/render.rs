@@ -2,7 +2,7 @@
 //!
 //! Pure text; must not write it.
 
-use super::place::{DemoDirectory, NodeDirectory};
+use super::directory::{DemoDirectory, NodeDirectory};
 use super::ports::DemoPorts;
 use super::state::{CLUSTER, DATABASE, DemoNode, DemoState, ROLE};
 use std::path::Path;

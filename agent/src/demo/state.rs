@@ -2,7 +2,7 @@
 //!
 //! It is plain data, and must not inspect the machine.
 
-use super::place::DemoDirectory;
+use super::directory::DemoDirectory;
 use super::ports::DemoPorts;
 use super::processes::ProcessIdentity;
 use crate::durable;

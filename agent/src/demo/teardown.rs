@@ -3,7 +3,7 @@
 //! Works from the state file and from what runs, so that a start that broke off anywhere, or a
 //! demo that was killed, is cleared away as well.
 
-use super::place::DemoDirectory;
+use super::directory::DemoDirectory;
 use super::processes::{
     DemoProcesses, ProcessCriteria, ProcessIdentity, await_end, find_processes,
 };

@@ -2,8 +2,8 @@
 //!
 //! The mesh is assembled when every node reports that. Must not start or stop anything.
 
+use super::directory::DemoDirectory;
 use super::interrupt::Interrupt;
-use super::place::DemoDirectory;
 use super::processes::{ProcessIdentity, find_processes};
 use super::state::DemoState;
 use super::teardown::process_signs;

@@ -21,7 +21,7 @@ use std::time::Duration;
 use thiserror::Error;
 
 mod addresses;
-mod news;
+mod effects;
 mod presence;
 #[cfg(test)]
 mod tests;

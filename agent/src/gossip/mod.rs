@@ -5,10 +5,10 @@
 //! forge liveness, nothing destructive may follow from what this module says.
 
 pub mod engine;
+pub mod errors;
 pub mod frame;
 pub mod hints;
 pub mod member;
-pub mod tally;
 pub mod timers;
 pub mod tuning;
 pub mod udp;

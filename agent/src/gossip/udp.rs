@@ -5,10 +5,10 @@
 //! and hints are kept, the newest of each node, until somebody takes them.
 
 use super::engine::{Engine, GossipError, GossipOutput};
+use super::errors::GossipErrors;
 use super::frame::{Opener, Sealer};
 use super::hints::Hint;
 use super::member::{GossipMember, MemberView};
-use super::tally::GossipErrors;
 use super::tuning::DATAGRAM_BYTES_MAX;
 use crate::clock::Clocks;
 use crate::trust::keyring::Keyring;

@@ -3,8 +3,8 @@
 
 use super::allowance::{Allowance, Metered};
 use super::connect::{exporter_secret, tune_socket};
-use super::places::{ConnectionLimiter, ConnectionPermit, Holder};
-use super::quiet::WarningThrottle;
+use super::limiter::{ConnectionLimiter, ConnectionPermit, Holder};
+use super::throttle::WarningThrottle;
 use crate::trust::credentials::Installed;
 use crate::trust::verify::{Proven, Unproven};
 use crate::trust::{Credentials, Fingerprint, fingerprint, names};

@@ -7,13 +7,13 @@
 mod allowance;
 mod connect;
 mod convert;
+mod limiter;
 mod listener;
 mod mesh;
 mod pairing;
 mod peers;
-mod places;
-mod quiet;
 mod server;
+mod throttle;
 mod types;
 
 pub use connect::ConnectError;

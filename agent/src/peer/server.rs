@@ -5,7 +5,7 @@
 use super::listener::Acceptor;
 use super::mesh::{Guard, MeshService};
 use super::pairing::Pairing;
-use super::quiet::WarningThrottle;
+use super::throttle::WarningThrottle;
 use super::types::{MeshHost, PairingHost};
 use super::{MESSAGE_BYTES_MAX, QUESTION_BYTES_MAX};
 use crate::trust::Credentials;

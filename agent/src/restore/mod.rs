@@ -5,8 +5,8 @@
 //! possible when no agent runs. It reads the repository by `backup`, never writes to it, and never
 //! removes a directory that it didn't make.
 
-mod bring;
 mod choice;
+mod copy;
 pub mod diff;
 pub mod found;
 mod programs;
@@ -15,8 +15,8 @@ pub mod scratch;
 mod side;
 mod workers;
 
-pub use bring::{RestoreRequest, in_words, program_of, restore_copy};
 pub use choice::{RestoreSource, mesh_in_words, own_mesh};
+pub use copy::{RestoreRequest, in_words, program_of, restore_copy};
 pub use scratch::{RestorePurpose, Scratch};
 pub use side::RestoredInstance;
 

@@ -6,8 +6,8 @@
 //! two are the same rows or the backup is wrong, however much is written meanwhile, and nobody
 //! waits for a lock.
 
-use super::bring::{RestoreRequest, program_of, restore_copy};
 use super::choice::RestoreSource;
+use super::copy::{RestoreRequest, program_of, restore_copy};
 use super::discard_left;
 use super::scratch::RestorePurpose;
 use super::side::RestoredInstance;

@@ -3,7 +3,7 @@
 //! Everything is decided again from what is known at each [`Founding::tick`]; only what can't be
 //! taken back is kept in [`StoredFounding`].
 
-use super::book::FoundingBook;
+use super::address_book::FoundingBook;
 use super::candidacy::Candidacy;
 use super::outbox::SentMessage;
 use super::{Ballot, DataHeld, Hello, Request, Response};

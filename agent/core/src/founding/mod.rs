@@ -14,20 +14,20 @@
 //! it has minted. Any two sets of `bootstrap_expect` nodes out of fewer than 2 x `bootstrap_expect` share a node, and
 //! that node has promised itself to one candidate only.
 
+mod address_book;
 mod answer;
-mod book;
 mod candidacy;
 mod machine;
 mod obstacle;
 mod operator;
 mod outbox;
-mod standing;
+mod stage;
 #[cfg(test)]
 mod tests;
 
 pub use machine::{Founding, FoundingQuestion, FoundingStep, Promise, StoredFounding};
 pub use operator::{OnlyMeRefused, ReleaseRefused, Released};
-pub use standing::FoundingStage;
+pub use stage::FoundingStage;
 
 use crate::cluster::record::Endpoints;
 use crate::cluster::roster::Decree;

@@ -3,7 +3,7 @@
 //! One list serves three readers: who has an obstacle is no candidate, gives no promise (for some
 //! of them), and tells its operator.
 
-use super::book::{FoundingBook, both_hold_rows, same_system};
+use super::address_book::{FoundingBook, both_hold_rows, same_system};
 use super::machine::Founding;
 use super::{DataHeld, Hello};
 use crate::cluster::roster::Decree;

@@ -6,8 +6,8 @@
 use super::check::{
     Collision, ComparisonFailure, Repair, RepairOutcome, RightVersion, Rows, Winner, read_rows,
 };
+use super::collision_rule::wins_collision;
 use super::repair::DivergentRow;
-use super::rivals::wins_collision;
 use super::rule::{RowResolution, deleted_later, resolve_row};
 use super::{
     ANY_VERSION, OLDER_CONFLICTING_ROW, ReadTime, RowState, STALE_CONFLICTING_ROW, Stamp,

@@ -9,6 +9,7 @@
 mod changing;
 mod check;
 mod collision;
+mod collision_rule;
 mod decoded;
 pub mod incident;
 mod lockstep;
@@ -16,7 +17,6 @@ mod overdue;
 mod races;
 mod referrers;
 mod repair;
-mod rivals;
 mod row_change;
 mod rule;
 #[cfg(test)]
@@ -26,11 +26,11 @@ pub use check::{
     CheckedTable, Collision, ComparisonFailure, Content, Repair, RepairOutcome, RightVersion,
     RowValues, Rows, ValuePart, Winner, check_rows,
 };
+pub use collision_rule::{key_of, wins_collision};
 pub use decoded::{DecodedChange, DecodedRow, decode_removal, decode_write};
 pub use overdue::OverdueRepairs;
 pub use races::{DeleteWatch, MeshProgress, WalStep};
 pub use referrers::Referrers;
-pub use rivals::{key_of, wins_collision};
 pub use row_change::row_change;
 pub use rule::{Reason, RowResolution, resolve_row};
 

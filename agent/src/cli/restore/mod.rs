@@ -1,9 +1,9 @@
 //! `backup restore`, `backup diff`, `backup remove-copy`: the ways back, in this process and as the
 //! owner of PostgreSQL's files, so that they work when no agent runs.
 
-mod anew;
 mod args;
 mod dump;
+mod mesh;
 mod prove;
 mod repository;
 mod time;
@@ -96,14 +96,14 @@ pub fn run_cluster_restore(
         source: parse_source(past)?,
         typed: past.target_time.clone(),
     };
-    run_blocking(anew::restore_mesh(&loaded, request, yes))
+    run_blocking(mesh::restore_mesh(&loaded, request, yes))
 }
 
 /// `cluster restore --abandon`
 pub fn run_abandon(global: &Global, yes: bool) -> Result<Exit, CommandFailure> {
     let settings = session::load_config(global)?.settings;
     become_owner(&settings, None)?;
-    anew::abandon_restore(&settings, yes)
+    mesh::abandon_restore(&settings, yes)
 }
 
 /// How `backup recover-rows` writes rows.

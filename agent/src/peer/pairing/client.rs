@@ -5,7 +5,7 @@ use super::{PAIRING_TIMEOUT, PairingError, wrap_frame};
 use crate::peer::allowance::{Allowance, Metered};
 use crate::peer::connect::{Outgoing, connect_tls};
 use crate::peer::convert::{self, BadMessage};
-use crate::peer::quiet::WarningThrottle;
+use crate::peer::throttle::WarningThrottle;
 use crate::peer::types::{PairingAnswer, PairingQuestion};
 use crate::peer::{MESSAGE_BYTES_MAX, PROTOCOL};
 use crate::trust::credentials::Installed;

@@ -3,7 +3,7 @@
 use super::proof::{Direction, Transcript};
 use super::{PAIRING_TIMEOUT, refused_frame, wrap_frame};
 use crate::peer::listener::ConnectionInfo;
-use crate::peer::quiet::WarningThrottle;
+use crate::peer::throttle::WarningThrottle;
 use crate::peer::types::{PairingAnswer, PairingHost, PairingQuestion, Refusal};
 use crate::peer::{PROTOCOL, QUESTION_BYTES_MAX, convert};
 use crate::trust::tokens::TokenRefused;

@@ -454,7 +454,7 @@ async fn a_server_must_prove_the_token_too() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let (taken, connections) = mpsc::channel(1);
-    let quiet = Arc::new(crate::peer::quiet::WarningThrottle::new(two.clocks));
+    let quiet = Arc::new(crate::peer::throttle::WarningThrottle::new(two.clocks));
     let door = crate::peer::listener::Acceptor::new(evil, quiet, Box::new(|_| false));
     tokio::spawn(door.accept(listener, taken));
     let mirror = wire::pairing_server::PairingServer::new(Mirror(id(3)));

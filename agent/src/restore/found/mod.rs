@@ -4,14 +4,14 @@
 //! at which it began. While `cluster restore` is unfinished, its file keeps the agent from starting.
 
 mod checks;
-mod places;
+mod paths;
 mod records;
 mod undo;
 
 pub use records::RestoreRecord;
 
-use super::bring::{RestoreRequest, check_request, in_words, restore_copy};
 use super::choice::RestoreSource;
+use super::copy::{RestoreRequest, check_request, in_words, restore_copy};
 use super::scratch::{Manifest, RestorePurpose, Scratch};
 use super::side::RestoredInstance;
 use crate::config::{Loaded, Settings, mesh};
@@ -20,11 +20,11 @@ use crate::failpoint;
 use crate::postgres::instance::server::{self, Server};
 use anyhow::{Context, bail};
 use jiff::Timestamp;
+use paths::{RestorePaths, move_identity, rename_once};
 use pgaa_core::cluster::mesh_config::MeshConfig;
 use pgaa_core::restore::Target;
 use pgaa_core::restore::found::{MeshRestoreState, RestoreStep, Role};
 use pgaa_core::time::Wall;
-use places::{RestorePaths, move_identity, rename_once};
 use std::path::Path;
 
 /// How far it has come, in the state directory.

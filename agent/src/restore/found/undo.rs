@@ -1,6 +1,6 @@
 //! Abandons a restore of the mesh on this node: the old database and identity return, and the new ones are set aside.
 
-use super::places::{BEFORE, move_identity, rename_once};
+use super::paths::{BEFORE, move_identity, rename_once};
 use super::{FILE, MeshRestore, checks, under_way};
 use crate::config::Settings;
 use crate::durable;
