@@ -108,9 +108,10 @@ impl Image {
                 done.push(format!("kept {}: it may hold data that is nowhere else; remove it from an image yourself", path.display()));
                 continue;
             }
-            let removed = match path.is_dir() && !path.is_symlink() {
-                true => fs::remove_dir_all(&path),
-                false => fs::remove_file(&path),
+            let removed = if path.is_dir() && !path.is_symlink() {
+                fs::remove_dir_all(&path)
+            } else {
+                fs::remove_file(&path)
             };
             removed.with_context(|| format!("{} can't be removed", path.display()))?;
             done.push(format!("removed {}", path.display()));

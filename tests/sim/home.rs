@@ -66,9 +66,10 @@ impl World {
     fn new(seed: u64, traced: bool) -> World {
         let mut rng = SmallRng::seed_from_u64(seed);
         let count = rng.random_range(2..=7);
-        let pace = match rng.random_bool(0.7) {
-            true => HomePace::FAST,
-            false => HomePace::SLOW,
+        let pace = if rng.random_bool(0.7) {
+            HomePace::FAST
+        } else {
+            HomePace::SLOW
         };
         let node = |_| Node {
             words: vec![Word::default(); count],
@@ -254,12 +255,13 @@ impl World {
             }
             _ => false,
         };
-        match right {
-            true => Ok(homes.first().copied()),
-            false => Err(format!(
+        if right {
+            Ok(homes.first().copied())
+        } else {
+            Err(format!(
                 "at {} ms the homes are {homes:?}; the majority is {majority:?}",
                 self.now_ms
-            )),
+            ))
         }
     }
 

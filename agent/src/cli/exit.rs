@@ -101,9 +101,10 @@ impl From<anyhow::Error> for CommandFailure {
 impl From<std::io::Error> for CommandFailure {
     fn from(error: std::io::Error) -> CommandFailure {
         // `status | head` closes the pipe: that is no failure of ours.
-        match error.kind() == std::io::ErrorKind::BrokenPipe {
-            true => CommandFailure::new(Exit::Ok, ""),
-            false => CommandFailure::new(Exit::Degraded, error.to_string()),
+        if error.kind() == std::io::ErrorKind::BrokenPipe {
+            CommandFailure::new(Exit::Ok, "")
+        } else {
+            CommandFailure::new(Exit::Degraded, error.to_string())
         }
     }
 }

@@ -18,9 +18,10 @@ pub fn run_check(database: &str, output: Output) -> Result<Exit, CommandFailure>
         Output::Text => in_words(&trial),
     };
     print_text(&text)?;
-    Ok(match trial.problems.is_empty() {
-        true => Exit::Ok,
-        false => Exit::Degraded,
+    Ok(if trial.problems.is_empty() {
+        Exit::Ok
+    } else {
+        Exit::Degraded
     })
 }
 

@@ -170,9 +170,10 @@ impl File<'_> {
         }
         let before = self.text.get(..span.start).unwrap_or_default();
         let line_start = before.rsplit('\n').next().unwrap_or_default();
-        match line_start.trim_start().starts_with('[') {
-            true => format!("there is a section [{key}] above already: write all its keys there"),
-            false => format!("{key} is set twice: remove one of the two lines"),
+        if line_start.trim_start().starts_with('[') {
+            format!("there is a section [{key}] above already: write all its keys there")
+        } else {
+            format!("{key} is set twice: remove one of the two lines")
         }
     }
 }

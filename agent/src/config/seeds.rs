@@ -11,9 +11,10 @@ const DNS_NAME_BYTES_MAX: usize = 253;
 /// Reads one seed; `port` is for seeds that name none. The error is a clause for people.
 pub fn parse_seed(text: &str, port: u16) -> Result<Seed, String> {
     if let Some(program) = text.strip_prefix("exec:") {
-        return match program.starts_with('/') {
-            true => Ok(Seed::Exec(PathBuf::from(program))),
-            false => Err(format!("{text:?}: \"exec:\" needs an absolute path")),
+        return if program.starts_with('/') {
+            Ok(Seed::Exec(PathBuf::from(program)))
+        } else {
+            Err(format!("{text:?}: \"exec:\" needs an absolute path"))
         };
     }
     if let Ok(ip) = text.trim_matches(['[', ']']).parse::<IpAddr>() {

@@ -284,9 +284,10 @@ fn describe_obstacle(answer: &Result<StatusReport, String>) -> String {
                 .map(|waiting| waiting.text.as_str())
                 .collect();
             let state = format!("{}: {}", report.node.state.label(), report.node.reason);
-            match waiting.is_empty() {
-                true => format!("{state};"),
-                false => format!("{state}, waiting on {};", waiting.join("; ")),
+            if waiting.is_empty() {
+                format!("{state};")
+            } else {
+                format!("{state}, waiting on {};", waiting.join("; "))
             }
         }
     }

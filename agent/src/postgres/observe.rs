@@ -241,15 +241,17 @@ impl Observer {
         }
         let mut facts = PostgresFacts::default();
         let routes = async {
-            match self.pool.migrated.load(Ordering::Relaxed) {
-                true => routes::read_routes(session).await.map(Some),
-                false => Ok(None),
+            if self.pool.migrated.load(Ordering::Relaxed) {
+                routes::read_routes(session).await.map(Some)
+            } else {
+                Ok(None)
             }
         };
         // Before the subscriptions: the position of one whose spool is drained includes all of that.
-        let receivers = match self.pool.migrated.load(Ordering::Relaxed) {
-            true => super::replication::receivers::read_receivers(session, true).await?,
-            false => BTreeMap::new(),
+        let receivers = if self.pool.migrated.load(Ordering::Relaxed) {
+            super::replication::receivers::read_receivers(session, true).await?
+        } else {
+            BTreeMap::new()
         };
         let changes = catalog_changes(session, self.pool.migrated.load(Ordering::Relaxed));
         let (ours, local, slots, subscriptions, routes, heartbeats, activity, changes) = tokio::try_join!(
@@ -436,9 +438,10 @@ impl Observer {
             };
             let is_unchanged =
                 facts.catalog_changes.is_some() && known.catalog_changes == facts.catalog_changes;
-            match version.is_some() && known.version == version {
-                true => !is_due(REREAD_IDLE),
-                false => is_unchanged && !is_due(REREAD),
+            if version.is_some() && known.version == version {
+                !is_due(REREAD_IDLE)
+            } else {
+                is_unchanged && !is_due(REREAD)
             }
         };
         if let Some(known) = known.filter(is_current) {
@@ -449,13 +452,12 @@ impl Observer {
         // With thousands of tables a busy server is slow at this, but not down.
         let read = tables::read_structure(session, excluded, prepared, migrated, in_mesh);
         let structure = session.with_long_timeout(read).await?;
-        let access_wrong = match prepared {
-            true => {
-                session
-                    .with_long_timeout(self.ddl.wrong_access(session))
-                    .await?
-            }
-            false => Vec::new(),
+        let access_wrong = if prepared {
+            session
+                .with_long_timeout(self.ddl.wrong_access(session))
+                .await?
+        } else {
+            Vec::new()
         };
         let pause = (clocks.mono().since(begun) * REREAD_SHARE).clamp(REREAD_PAUSE, REREAD);
         Ok(CatalogFacts {

@@ -75,9 +75,10 @@ fn extend_json(text: &str, extend: impl FnOnce(&mut Value)) -> String {
     let original: Value = serde_json::from_str(text).unwrap_or_default();
     let mut document = original.clone();
     extend(&mut document);
-    match document == original {
-        true => text.to_owned(),
-        false => document.to_string(),
+    if document == original {
+        text.to_owned()
+    } else {
+        document.to_string()
     }
 }
 

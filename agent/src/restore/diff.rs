@@ -53,9 +53,10 @@ impl TableDifferences {
                 self.table.new += 1;
                 now = live.next().await?;
             }
-            match now.as_ref().is_some_and(|now| now.hash == row.hash) {
-                true => now = live.next().await?,
-                false => self.deleted.push(vec![row.location]),
+            if now.as_ref().is_some_and(|now| now.hash == row.hash) {
+                now = live.next().await?
+            } else {
+                self.deleted.push(vec![row.location])
             }
             self.table.rows_then += 1;
             then = past.next().await?;
@@ -213,9 +214,10 @@ impl Sides<'_> {
         for keys in keys.chunks(BATCH) {
             let table = &found.table.table;
             let mut then = by_key(self.past.rows.whole_rows(table, keys).await?);
-            let mut now = match found.is_keyless {
-                true => BTreeMap::new(),
-                false => by_key(self.live.rows.whole_rows(table, keys).await?),
+            let mut now = if found.is_keyless {
+                BTreeMap::new()
+            } else {
+                by_key(self.live.rows.whole_rows(table, keys).await?)
             };
             for key in keys {
                 let (Some(then), now) = (then.remove(key), now.remove(key)) else {

@@ -230,9 +230,10 @@ fn home_response(report: &StatusReport, age: Duration, of_site: bool) -> Respons
     if is_home(report, age, of_site) {
         return text_response(StatusCode::OK, "this node\n".to_owned());
     }
-    let home = match of_site {
-        true => report.home.site,
-        false => report.home.mesh,
+    let home = if of_site {
+        report.home.site
+    } else {
+        report.home.mesh
     };
     let member = report.members.iter().find(|m| Some(m.node) == home);
     let message = member.map_or("none", |member| &member.name);

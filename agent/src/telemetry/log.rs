@@ -32,9 +32,10 @@ struct Filtered {
 
 /// Libraries log only warnings, unless everything is asked for.
 fn level_for(level: LevelFilter, is_own: bool) -> LevelFilter {
-    match is_own || level == LevelFilter::Trace {
-        true => level,
-        false => level.min(LevelFilter::Warn),
+    if is_own || level == LevelFilter::Trace {
+        level
+    } else {
+        level.min(LevelFilter::Warn)
     }
 }
 
@@ -98,9 +99,10 @@ struct Pairs<'a>(&'a mut String);
 impl<'kvs> VisitSource<'kvs> for Pairs<'_> {
     fn visit_pair(&mut self, key: Key<'kvs>, value: Value<'kvs>) -> Result<(), kv::Error> {
         let value = crate::cli::render::sanitize_text(&value.to_string());
-        let _ = match value.contains(' ') {
-            true => write!(self.0, " {key}={value:?}"),
-            false => write!(self.0, " {key}={value}"),
+        let _ = if value.contains(' ') {
+            write!(self.0, " {key}={value:?}")
+        } else {
+            write!(self.0, " {key}={value}")
         };
         Ok(())
     }

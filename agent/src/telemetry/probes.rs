@@ -99,9 +99,10 @@ impl Connections {
     fn admit(&mut self, from: IpAddr, connection: AbortHandle) {
         self.0.retain(|(_, open)| !open.is_finished());
         let of_one = self.0.iter().filter(|(ip, _)| *ip == from).count();
-        let oldest = match of_one >= FROM_ONE_MAX {
-            true => self.0.iter().position(|(ip, _)| *ip == from),
-            false => (self.0.len() >= CONNECTIONS_MAX).then_some(0),
+        let oldest = if of_one >= FROM_ONE_MAX {
+            self.0.iter().position(|(ip, _)| *ip == from)
+        } else {
+            (self.0.len() >= CONNECTIONS_MAX).then_some(0)
         };
         if let Some((_, open)) = oldest.and_then(|oldest| self.0.remove(oldest)) {
             open.abort();
@@ -141,9 +142,10 @@ fn probe_status(method: &Method, uri: &Uri, view: &ProbeView) -> StatusCode {
     let now = view.clocks.mono();
     let age = now.since(view.turned_at);
     if uri.path() == "/livez" {
-        return match age <= LOOP_AGE_MAX {
-            true => StatusCode::OK,
-            false => StatusCode::SERVICE_UNAVAILABLE,
+        return if age <= LOOP_AGE_MAX {
+            StatusCode::OK
+        } else {
+            StatusCode::SERVICE_UNAVAILABLE
         };
     }
     let (report, no) = match view.balancers.answer() {

@@ -67,9 +67,10 @@ pub fn is_writable(report: &StatusReport, age: Duration) -> bool {
 /// Is this node the home of the mesh, or of its site?
 #[must_use]
 pub fn is_home(report: &StatusReport, age: Duration, of_site: bool) -> bool {
-    let home = match of_site {
-        true => report.home.site,
-        false => report.home.mesh,
+    let home = if of_site {
+        report.home.site
+    } else {
+        report.home.mesh
     };
     home == Some(report.answered_by.node) && unready_reason(report, age, None).is_none()
 }

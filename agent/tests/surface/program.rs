@@ -129,9 +129,10 @@ fn flag(path: &str, head: &str, entry: &str, surface: &mut Surface) {
         .filter(|word| word.starts_with('-'))
     {
         let line = format!("command{path} {name}");
-        match head.contains('<') {
-            true => surface.extend(values(entry).map(|value| format!("{line} {value}"))),
-            false => surface.extend([line]),
+        if head.contains('<') {
+            surface.extend(values(entry).map(|value| format!("{line} {value}")))
+        } else {
+            surface.extend([line])
         }
     }
     surface.extend(

@@ -131,9 +131,10 @@ fn migration(round: usize, at_once: bool) -> String {
              comment on table {table} is 'one of many';"
         );
     }
-    match at_once {
-        true => format!("begin;\n{text}commit;\n"),
-        false => text,
+    if at_once {
+        format!("begin;\n{text}commit;\n")
+    } else {
+        text
     }
 }
 

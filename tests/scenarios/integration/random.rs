@@ -126,9 +126,10 @@ fn change(table: &Table, random: &mut StdRng) -> String {
     let name = &table.name;
     let key = value(table.key, random, KEYS);
     let (column, expression) = &table.columns[random.random_range(0..table.columns.len())];
-    let new = match random.random_bool(0.1) {
-        true => "null".to_owned(),
-        false => value(expression, random, KEYS * 2),
+    let new = if random.random_bool(0.1) {
+        "null".to_owned()
+    } else {
+        value(expression, random, KEYS * 2)
     };
     match random.random_range(0..100) {
         0..45 => {
@@ -166,9 +167,10 @@ fn transactions(tables: &[Table], random: &mut StdRng) -> String {
                 continue;
             };
             let change = change(table, random);
-            match random.random_bool(0.1) {
-                true => text += &format!("savepoint s; {change} rollback to s;\n"),
-                false => text += &format!("{change}\n"),
+            if random.random_bool(0.1) {
+                text += &format!("savepoint s; {change} rollback to s;\n")
+            } else {
+                text += &format!("{change}\n")
             }
         }
         text += "insert into ledger values (gen_random_uuid()) returning id;\ncommit;\n";

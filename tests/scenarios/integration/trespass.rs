@@ -217,9 +217,10 @@ fn escapes(node: &Node) -> Result<()> {
                  for each row execute function spy.escape()"
         ))?;
         let done = insert("escapes");
-        match because.is_empty() {
-            true => drop(done.with_context(|| trick.to_string())?),
-            false => refused(done, because).with_context(|| trick.to_string())?,
+        if because.is_empty() {
+            drop(done.with_context(|| trick.to_string())?)
+        } else {
+            refused(done, because).with_context(|| trick.to_string())?
         }
     }
     Ok(())

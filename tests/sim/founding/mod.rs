@@ -177,14 +177,20 @@ fn settle(story: &Story, world: &mut World<Node>) -> Result<(), String> {
                 nobody_founds(w).and_then(|()| all_say(w, "data"))
             })
         }
-        Kind::TwoWithData => settle_as(world, |w| match w.shared.minted.is_empty() {
-            true => all_say(w, "data"),
-            false => all_belong(w),
+        Kind::TwoWithData => settle_as(world, |w| {
+            if w.shared.minted.is_empty() {
+                all_say(w, "data")
+            } else {
+                all_belong(w)
+            }
         }),
         Kind::Foreign | Kind::TwoForeign => settle_as(world, all_belong),
-        Kind::Destroyed => settle_as(world, |w| match anyone_belongs(w) {
-            true => all_belong(w),
-            false => all_explain(w),
+        Kind::Destroyed => settle_as(world, |w| {
+            if anyone_belongs(w) {
+                all_belong(w)
+            } else {
+                all_explain(w)
+            }
         }),
     }
 }

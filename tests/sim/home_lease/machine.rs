@@ -293,9 +293,10 @@ impl HomeLeaseHost for Agent {
     }
 
     fn readiness(&self) -> Readiness {
-        match self.is_witness(self.me()) {
-            true => Readiness::Unable,
-            false => Readiness::Able,
+        if self.is_witness(self.me()) {
+            Readiness::Unable
+        } else {
+            Readiness::Able
         }
     }
 

@@ -156,17 +156,18 @@ impl Story {
             *self.tally.entry("homes").or_default() += 1;
             self.note(&format!("{writer} writes"));
         }
-        match applied.len() <= 4
+        if applied.len() <= 4
             && applied
                 .iter()
                 .zip(&self.acknowledged)
                 .any(|(has, needed)| has < needed)
         {
-            true => Err(format!(
+            Err(format!(
                 "{writer} writes with {applied:?}, but {:?} were acknowledged",
                 self.acknowledged
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 

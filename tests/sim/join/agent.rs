@@ -327,9 +327,10 @@ impl World {
             site: String::new(),
             generation: self.nodes[node].agent.generation,
             agent_version: String::new(),
-            schema: match self.nodes[node].is_old {
-                true => SHARED_FORMAT,
-                false => QUORUM_FORMAT,
+            schema: if self.nodes[node].is_old {
+                SHARED_FORMAT
+            } else {
+                QUORUM_FORMAT
             },
         };
         let seen = PublishedFacts {

@@ -19,9 +19,10 @@ pub struct Checkpoint {
 impl World {
     /// Fails unless the joiner's server runs and reaches that of the source.
     pub fn connect_copy(&self, joiner: usize, source: usize) -> JoinResult<()> {
-        match self.serves(joiner, source) && self.nodes[joiner].server.up {
-            true => Ok(()),
-            false => Err(JoinFailure::new("the copy was cut short")),
+        if self.serves(joiner, source) && self.nodes[joiner].server.up {
+            Ok(())
+        } else {
+            Err(JoinFailure::new("the copy was cut short"))
         }
     }
 

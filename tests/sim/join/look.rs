@@ -138,9 +138,10 @@ impl World {
             let is_relayed = subscription.relayed_by.is_some();
             let slot = self.nodes[*provider].server.slots.get(&node);
             let is_free = self.admits(node, *provider) && slot.is_none_or(|it| it.sender.is_none());
-            let link = match self.serves(node, *provider) {
-                false => (is_needed || is_relayed).then_some(Link::Broken),
-                true => (is_relayed && is_free).then_some(Link::Free),
+            let link = if self.serves(node, *provider) {
+                (is_relayed && is_free).then_some(Link::Free)
+            } else {
+                (is_needed || is_relayed).then_some(Link::Broken)
             };
             Some((self.nodes[*provider].id, link?))
         };

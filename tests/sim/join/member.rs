@@ -252,9 +252,10 @@ impl World {
         let server = &mut self.nodes[me].server;
         let number = server.beats.get(&me).copied().unwrap_or(0).max(floor) + 1;
         server.write(me, Change::Beat(number), now, flush);
-        match flush {
-            true => self.wake_readers(me),
-            false => self.flush_soon(me),
+        if flush {
+            self.wake_readers(me)
+        } else {
+            self.flush_soon(me)
         }
         Some(number)
     }

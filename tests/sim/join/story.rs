@@ -191,17 +191,20 @@ impl Story {
         story.members = rng.random_range(3..=5);
         story.faults.truncate(rng.random_range(0..=2));
         story.faults.retain(|(_, what, _)| *what != Fault::Destroy);
-        let when = match rng.random_bool(0.7) {
-            true => When::Reached(POINTS.choose(rng).unwrap(), 1),
-            false => When::At(rng.random_range(1_500..10_000)),
+        let when = if rng.random_bool(0.7) {
+            When::Reached(POINTS.choose(rng).unwrap(), 1)
+        } else {
+            When::At(rng.random_range(1_500..10_000))
         };
-        let whom = match rng.random_bool(0.3) {
-            true => Who::Source,
-            false => Who::Member(rng.random_range(0..8)),
+        let whom = if rng.random_bool(0.3) {
+            Who::Source
+        } else {
+            Who::Member(rng.random_range(0..8))
         };
-        let what = match rng.random_bool(0.5) {
-            true => Fault::Leave(whom),
-            false => Fault::Die(whom, rng.random_range(0..20_000)),
+        let what = if rng.random_bool(0.5) {
+            Fault::Leave(whom)
+        } else {
+            Fault::Die(whom, rng.random_range(0..20_000))
         };
         story.faults.push((when, what, 0));
         story

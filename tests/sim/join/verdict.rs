@@ -175,9 +175,10 @@ impl World {
                 "{joiner} has asked {source} for positions, although {source} relays"
             ));
         }
-        self.count(match has_asked {
-            true => "hand-overs at the source's positions",
-            false => "hand-overs at the joiner's origins",
+        self.count(if has_asked {
+            "hand-overs at the source's positions"
+        } else {
+            "hand-overs at the joiner's origins"
         });
     }
 

@@ -331,10 +331,11 @@ impl Machine {
             }
             (open, _) => self.undecided = open.map(|link| (link, turn.now)),
         }
-        let others: Vec<NodeId> = match self.joined(me) {
-            true => self.disk.roster.members().into_iter().collect(),
+        let others: Vec<NodeId> = if self.joined(me) {
+            self.disk.roster.members().into_iter().collect()
+        } else {
             // Whom it knows may have left: it asks at the seeds.
-            false => (0..SEEDS).map(id).collect(),
+            (0..SEEDS).map(id).collect()
         };
         let other = others[turn.rng.random_range(0..others.len())];
         if other != me {

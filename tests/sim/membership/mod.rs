@@ -40,9 +40,10 @@ fn epoch(machine: usize) -> DataEpoch {
 /// What a machine says of itself.
 fn record(machine: usize, version: u64, joined: bool) -> NodeRecord {
     let at = address(machine);
-    let (state, phase) = match joined {
-        true => (NodeState::Ready, None),
-        false => (NodeState::Joining, Some(JoinPhase::Copying)),
+    let (state, phase) = if joined {
+        (NodeState::Ready, None)
+    } else {
+        (NodeState::Joining, Some(JoinPhase::Copying))
     };
     NodeRecord {
         late: Default::default(),
@@ -303,9 +304,10 @@ fn leave(world: &mut World<Machine>, leaver: usize, rng: &mut SmallRng) -> Resul
     world.run(until);
     agree(world)?;
     let left = world.machines[leaver].running.as_ref();
-    match left.is_none_or(|member| !member.disk.gone) {
-        true => Err(format!("{leaver} can't leave")),
-        false => Ok(()),
+    if left.is_none_or(|member| !member.disk.gone) {
+        Err(format!("{leaver} can't leave"))
+    } else {
+        Ok(())
     }
 }
 

@@ -372,9 +372,10 @@ impl Agent {
             .max(heartbeat_series::series_floor(series));
         turn.shared.servers.beat(turn.machine, floor, turn.now);
         let joining = |r: &Roster| r.records.values().any(|r| r.state == NodeState::Joining);
-        match stage == Stage::Ready && !roster.is_some_and(joining) {
-            true => BEAT,
-            false => BEAT_FORMING,
+        if stage == Stage::Ready && !roster.is_some_and(joining) {
+            BEAT
+        } else {
+            BEAT_FORMING
         }
     }
 
@@ -522,9 +523,10 @@ impl Program for Agent {
             (Stage::Ready, &mut shared.ready),
             (Stage::Founding, &mut shared.founding),
         ] {
-            match stage == of {
-                true => machines.insert(machine),
-                false => machines.remove(&machine),
+            if stage == of {
+                machines.insert(machine)
+            } else {
+                machines.remove(&machine)
             };
         }
         if let Some(decree) = &disk.founding.decree {

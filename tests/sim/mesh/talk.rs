@@ -91,9 +91,10 @@ impl Agent {
     pub(super) fn settle(&mut self, turn: &mut Turn<'_, Agent>) {
         let via = match self.founding.stage(turn.now) {
             FoundingStage::Founder(decree) => {
-                let stage = match decree.founder_holds_data {
-                    true => Stage::Ready,
-                    false => Stage::Founding,
+                let stage = if decree.founder_holds_data {
+                    Stage::Ready
+                } else {
+                    Stage::Founding
                 };
                 self.disk.authority = true;
                 return self.adopt(turn, Roster::founded(decree), stage);

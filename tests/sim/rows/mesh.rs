@@ -31,18 +31,22 @@ struct Mesh {
 
 /// One that is gone doesn't answer.
 fn answers(world: &World, of: usize) -> Result<(), ComparisonFailure> {
-    match world.is_gone(of) {
-        true => Err(ComparisonFailure(format!("{of} does not answer"))),
-        false => Ok(()),
+    if world.is_gone(of) {
+        Err(ComparisonFailure(format!("{of} does not answer")))
+    } else {
+        Ok(())
     }
 }
 
 /// Lets others go on.
 async fn others() {
     let mut waited = false;
-    poll_fn(|_| match std::mem::replace(&mut waited, true) {
-        true => Poll::Ready(()),
-        false => Poll::Pending,
+    poll_fn(|_| {
+        if std::mem::replace(&mut waited, true) {
+            Poll::Ready(())
+        } else {
+            Poll::Pending
+        }
     })
     .await;
 }
@@ -110,9 +114,10 @@ impl Rows for Mesh {
         poll_fn(|_| {
             let world = held(&self.world);
             let answer = self.circle.iter().try_for_each(|of| answers(&world, *of));
-            match answer.is_err() || world.have_arrived(&positions, &self.circle) {
-                true => Poll::Ready(answer),
-                false => Poll::Pending,
+            if answer.is_err() || world.have_arrived(&positions, &self.circle) {
+                Poll::Ready(answer)
+            } else {
+                Poll::Pending
             }
         })
         .await?;

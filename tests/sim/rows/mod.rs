@@ -90,9 +90,10 @@ impl Story {
         match self.rng.random_range(0..100) {
             0..30 => {
                 let at = self.any();
-                let write = match self.rng.random_bool(0.5) {
-                    true => Write::Delete,
-                    false => Write::Put(self.rng.random_range(0..=self.values)),
+                let write = if self.rng.random_bool(0.5) {
+                    Write::Delete
+                } else {
+                    Write::Put(self.rng.random_range(0..=self.values))
                 };
                 let key = self.keys[self.rng.random_range(0..self.keys.len())].clone();
                 held(&self.world).write(at, &key, write);
@@ -173,9 +174,10 @@ impl Story {
             if !world.streams().contains(&(from, to)) {
                 return;
             }
-            match skips || (acts && world.stuck.contains(&(from, to))) {
-                true => world.go_past((from, to)),
-                false => world.apply(from, to),
+            if skips || (acts && world.stuck.contains(&(from, to))) {
+                world.go_past((from, to))
+            } else {
+                world.apply(from, to)
             }
         }
     }

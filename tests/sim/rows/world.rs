@@ -245,9 +245,10 @@ impl World {
                     return;
                 }
                 self.put(at, key, (content, stamp));
-                match there {
-                    true => Change::Update(key.clone(), content, stamp),
-                    false => Change::Insert(key.clone(), content, stamp),
+                if there {
+                    Change::Update(key.clone(), content, stamp)
+                } else {
+                    Change::Insert(key.clone(), content, stamp)
                 }
             }
         };

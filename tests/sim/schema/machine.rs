@@ -254,9 +254,10 @@ impl Machine {
                         turn.shared.failed += 1;
                         continue;
                     }
-                    let takes = match turn.rng.random_bool(0.05) {
-                        true => turn.rng.random_range(0..COMMIT_MS),
-                        false => 2,
+                    let takes = if turn.rng.random_bool(0.05) {
+                        turn.rng.random_range(0..COMMIT_MS)
+                    } else {
+                        2
                     };
                     transaction.stage = Stage::Commits(term);
                     transaction.next = Mono(turn.now.0 + takes);

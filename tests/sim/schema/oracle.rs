@@ -111,9 +111,10 @@ impl Oracle {
     /// off before it had sent the change.
     pub fn apply(&mut self, machine: usize, term: Term, now: Mono, logs: &[Vec<Entry>]) {
         let later = count_changes(logs.iter().flatten()).split_off(&Term(term.0 + 1));
-        match later.is_empty() {
-            true => self.in_order += 1,
-            false => self.late += 1,
+        if later.is_empty() {
+            self.in_order += 1
+        } else {
+            self.late += 1
         }
         if let Some(first) = later
             .keys()

@@ -218,9 +218,10 @@ fn stop_archiving(now: Wall, state: &Archiving, facts: &ArchiverFacts, on: bool)
     };
     let archived = facts.waiting == 0 && facts.archived_at.is_some_and(|at| at >= closing);
     let waited_ms = now.0.saturating_sub(closing.0);
-    match archived || !(0..CLOSING_MS_MAX).contains(&waited_ms) {
-        true => ArchivingStep::End,
-        false => ArchivingStep::Stay,
+    if archived || !(0..CLOSING_MS_MAX).contains(&waited_ms) {
+        ArchivingStep::End
+    } else {
+        ArchivingStep::Stay
     }
 }
 

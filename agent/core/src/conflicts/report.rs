@@ -102,12 +102,13 @@ impl Suggestion {
     /// With its condition, which only the application's author can judge.
     #[must_use]
     pub fn text(&self) -> String {
-        match self.is_counter {
-            true => format!("if the column is a counter: {}", self.statement),
-            false => format!(
+        if self.is_counter {
+            format!("if the column is a counter: {}", self.statement)
+        } else {
+            format!(
                 "if edits of different columns may both stay: {}",
                 self.statement
-            ),
+            )
         }
     }
 }

@@ -99,9 +99,10 @@ impl StuckEdge {
     /// PostgreSQL's error message.
     #[must_use]
     pub fn reason(&self) -> String {
-        match self.failure.detail.is_empty() {
-            true => self.failure.message.clone(),
-            false => format!("{}: {}", self.failure.message, self.failure.detail),
+        if self.failure.detail.is_empty() {
+            self.failure.message.clone()
+        } else {
+            format!("{}: {}", self.failure.message, self.failure.detail)
         }
     }
 }
@@ -238,24 +239,26 @@ impl StuckEdges {
     ) -> BTreeMap<NodeId, ApplyFailure> {
         let one = |stuck: &StuckEdge| {
             let provider = stuck.provider?;
-            let reason = match stuck.is_waiting() {
-                true => format!(
+            let reason = if stuck.is_waiting() {
+                format!(
                     "{} waits for {}",
                     describe_waiter(stuck),
                     describe_awaited(stuck)
-                ),
-                false => format!(
+                )
+            } else {
+                format!(
                     "{} fails: {}",
                     describe_change(&stuck.failure),
                     failure_message(stuck)
-                ),
+                )
             };
             let failure = ApplyFailure {
                 reason,
                 // With a command the other nodes report it as critical.
-                command: match stuck.waits_for_index() {
-                    true => String::new(),
-                    false => remedy_command(stuck, own, Some(&names(provider))),
+                command: if stuck.waits_for_index() {
+                    String::new()
+                } else {
+                    remedy_command(stuck, own, Some(&names(provider)))
                 },
                 halts: false,
                 diverged: stuck.diverged(),

@@ -95,9 +95,10 @@ impl ServerFacts {
         if self.spilled_bytes > self.decoded_bytes / SPILLED_PART {
             let average = self.spilled_bytes / self.spilled_transactions.max(1);
             let wanted = (2 * average.max(have)).next_power_of_two().max(1 << 20);
-            let remedy = match wanted * senders <= memory_bytes / 4 {
-                true => config_set_command("logical_decoding_work_mem", &format_megabytes(wanted)),
-                false => "write in smaller transactions".to_owned(),
+            let remedy = if wanted * senders <= memory_bytes / 4 {
+                config_set_command("logical_decoding_work_mem", &format_megabytes(wanted))
+            } else {
+                "write in smaller transactions".to_owned()
             };
             check.warn(
                 &state,

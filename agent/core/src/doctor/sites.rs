@@ -36,12 +36,17 @@ pub(super) fn check_sites(report: &StatusReport, durability: &DurabilityPolicy) 
             true => "commits are lost only if the site was cut off for durability.wait_s before",
             false => "its last commits may be lost, unless durability.sites = 2",
         };
-        match is_majority(left, voters) {
-            true => check.add(Health::Ok, format!("without {name}, {left} of {voters} votes remain, and {commits}"), ""),
-            false => check.warn(
+        if is_majority(left, voters) {
+            check.add(
+                Health::Ok,
+                format!("without {name}, {left} of {voters} votes remain, and {commits}"),
+                "",
+            )
+        } else {
+            check.warn(
                 format!("without {name}, {left} of {voters} votes remain: no home, schema change, join or removal; {commits}"),
                 "add a witness in a third site (node.role = \"witness\"), and keep as many servers in each of the two",
-            ),
+            )
         }
     }
     check.problems

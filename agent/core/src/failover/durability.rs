@@ -206,9 +206,10 @@ impl Standbys {
         subscribers: &Subscribers,
         confirming: &BTreeSet<NodeId>,
     ) -> Standbys {
-        let number = match policy.strict {
-            true => policy.other_copies(),
-            false => policy.other_copies().min(confirming.len()),
+        let number = if policy.strict {
+            policy.other_copies()
+        } else {
+            policy.other_copies().min(confirming.len())
         };
         if number == 0 {
             return Standbys::default();
@@ -226,14 +227,15 @@ impl Standbys {
         let listed = subscribers
             .iter()
             .filter(|(node, it)| it.is_remote || near.contains(node));
-        let number = match policy.strict {
-            true => number,
-            false => number.min(
+        let number = if policy.strict {
+            number
+        } else {
+            number.min(
                 listed
                     .clone()
                     .filter(|(node, _)| confirming.contains(node))
                     .count(),
-            ),
+            )
         };
         let mut names: Vec<String> = listed.map(|(_, it)| it.name.clone()).collect();
         if names.is_empty() {
@@ -353,14 +355,16 @@ impl DurabilityReport {
         if !self.is_short() {
             return None;
         }
-        let what = match self.strict {
-            true => "commits wait, because too few nodes have them",
-            false => "commits return although too few nodes have them",
+        let what = if self.strict {
+            "commits wait, because too few nodes have them"
+        } else {
+            "commits return although too few nodes have them"
         };
         Some(Finding {
-            severity: match self.strict {
-                true => Health::Critical,
-                false => Health::Degraded,
+            severity: if self.strict {
+                Health::Critical
+            } else {
+                Health::Degraded
             },
             code: FindingCode::CopiesMissing.into(),
             text: format!("{what}: {}", self.in_words()),

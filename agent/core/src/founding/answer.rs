@@ -195,13 +195,14 @@ impl Founding {
             );
         }
         if let Some(ours) = self.cluster() {
-            return match ours == decree.cluster {
-                true => Ok(()),
-                false => Err(format!(
+            return if ours == decree.cluster {
+                Ok(())
+            } else {
+                Err(format!(
                     "is a member of cluster {ours}, and {} is another: two clusters never merge; \
                      empty one side's nodes and let them join the other",
                     decree.cluster
-                )),
+                ))
             };
         }
         if decree.member(self.me.node).is_none() {

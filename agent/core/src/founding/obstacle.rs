@@ -513,9 +513,10 @@ impl Founding {
         let mut open = Vec::new();
         if let Some(candidacy) = &self.candidacy {
             for (node, (holder, reason)) in &candidacy.refusals {
-                let held = match holder == node {
-                    true => String::new(),
-                    false => format!(" (it has voted for {})", self.name_of(*holder)),
+                let held = if holder == node {
+                    String::new()
+                } else {
+                    format!(" (it has voted for {})", self.name_of(*holder))
                 };
                 let text = format!("the vote of {}{held}: {reason}", self.name_of(*node));
                 open.push(WaitingOn::new("promise", text));

@@ -53,9 +53,10 @@ impl Founding {
     pub fn stage(&self, now: Mono) -> FoundingStage {
         if let Some(decree) = &self.durable.decree {
             let decree = decree.clone();
-            return match decree.founder == self.me.node {
-                true => FoundingStage::Founder(decree),
-                false => FoundingStage::Decreed(decree),
+            return if decree.founder == self.me.node {
+                FoundingStage::Founder(decree)
+            } else {
+                FoundingStage::Decreed(decree)
             };
         }
         if let Some(cluster) = self.me.cluster {

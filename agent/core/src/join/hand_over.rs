@@ -42,9 +42,10 @@ pub(super) async fn subscribe_disabled<H: JoinHost>(
 ) -> Result<(), JoinFailure> {
     for member in members {
         let name = subscription_to(host, member)?;
-        let forward = match member.node == source.node {
-            true => Forward::All,
-            false => Forward::Nothing,
+        let forward = if member.node == source.node {
+            Forward::All
+        } else {
+            Forward::Nothing
         };
         host.subscribe(&name, member, forward).await?;
     }

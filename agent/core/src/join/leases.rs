@@ -87,9 +87,10 @@ fn can_do_without<H: JoinHost>(host: &H, roster: &Roster, member: NodeId) -> boo
             || !record.joined
             || knows_quorum(record) && (record.is_ordered || record.epoch.is_witness())
     };
-    let is_at_rest = |record: &NodeRecord| match record.joined {
-        true => matches!(record.state, NodeState::Ready | NodeState::Booting),
-        false => {
+    let is_at_rest = |record: &NodeRecord| {
+        if record.joined {
+            matches!(record.state, NodeState::Ready | NodeState::Booting)
+        } else {
             record.phase < Some(JoinPhase::Linking) && record.phase != Some(JoinPhase::Founding)
         }
     };

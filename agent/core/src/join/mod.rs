@@ -167,9 +167,10 @@ async fn run_steps<H: JoinHost>(
 /// Has the members count this node, and returns when it is ready.
 async fn commit_membership<H: JoinHost>(host: &H, held: &HeldLeases) -> Result<(), JoinFailure> {
     let roster = host.roster()?;
-    let mut members = match host.is_witness() {
-        true => held.voters(&roster),
-        false => participating_members(host)?,
+    let mut members = if host.is_witness() {
+        held.voters(&roster)
+    } else {
+        participating_members(host)?
     };
     members.extend(held.witnesses(&roster));
     for member in members {
@@ -503,11 +504,12 @@ fn choose_source<H: JoinHost>(
             .map(|record| &record.site)
             .filter(|site| !site.is_empty())
     };
-    let distance = |member: &OtherMember| match site(member.node).is_some()
-        && site(member.node) == site(host.me())
-    {
-        true => Duration::ZERO,
-        false => host.round_trip(member.node).unwrap_or(Duration::MAX),
+    let distance = |member: &OtherMember| {
+        if site(member.node).is_some() && site(member.node) == site(host.me()) {
+            Duration::ZERO
+        } else {
+            host.round_trip(member.node).unwrap_or(Duration::MAX)
+        }
     };
     let least = candidates
         .clone()

@@ -111,9 +111,10 @@ fn divide_buckets(buckets: BTreeMap<u64, Vec<u64>>, parent_shift: u32) -> Vec<Bu
     let mut parts = 0;
     for (id, counts) in buckets {
         let rows = counts.into_iter().max().unwrap_or(0);
-        let shift = match rows > 1 << STEP_BITS {
-            true => parent_shift.saturating_sub(STEP_BITS),
-            false => 0,
+        let shift = if rows > 1 << STEP_BITS {
+            parent_shift.saturating_sub(STEP_BITS)
+        } else {
+            0
         };
         parts += rows.min(1 << STEP_BITS);
         batches

@@ -218,11 +218,12 @@ fn silence_reason(
             .get(&provider)
             .is_some_and(|(_, _, seen)| seen > at);
         // Heartbeats may come from the spool, or wait there.
-        let heard_since = match receiver.runs {
-            true => receiver
+        let heard_since = if receiver.runs {
+            receiver
                 .silent_for
-                .is_some_and(|time| time < now.since(*at)),
-            false => heard_since,
+                .is_some_and(|time| time < now.since(*at))
+        } else {
+            heard_since
         };
         if !kicked_since && !heard_since && now.since(*at) >= SILENCE_AFTER_RETURN {
             return Some("it was unreachable, and its stream has been silent since");
@@ -530,11 +531,12 @@ fn needs_resync(name: &str, diverged: bool, loss: &Loss) -> Finding {
     Finding {
         severity: Health::Critical,
         code: FindingCode::NeedsResync.into(),
-        text: match diverged {
-            true => format!("the schema here conflicts with a schema change of {name}; {what}"),
-            false => format!(
+        text: if diverged {
+            format!("the schema here conflicts with a schema change of {name}; {what}")
+        } else {
+            format!(
                 "{name} no longer retains the WAL that this node needs: changes are missing here; {what}"
-            ),
+            )
         },
         command,
     }

@@ -177,9 +177,10 @@ pub fn make_plan(inputs: &Inputs<'_>) -> Plan {
 
 /// Why PostgreSQL doesn't answer. Most reasons begin with these words themselves.
 fn no_answer(why: &str) -> String {
-    match why.starts_with("PostgreSQL") {
-        true => why.to_owned(),
-        false => format!("PostgreSQL does not answer: {why}"),
+    if why.starts_with("PostgreSQL") {
+        why.to_owned()
+    } else {
+        format!("PostgreSQL does not answer: {why}")
     }
 }
 

@@ -31,9 +31,10 @@ fn subscriber_stuck(
     provider: NodeId,
     edge: &EdgeReport,
 ) -> Finding {
-    let whose = match provider == view.inputs.me {
-        true => "this node, which retains its WAL for it".to_owned(),
-        false => view.roster.name_of(provider),
+    let whose = if provider == view.inputs.me {
+        "this node, which retains its WAL for it".to_owned()
+    } else {
+        view.roster.name_of(provider)
     };
     Finding {
         severity: Health::Critical,

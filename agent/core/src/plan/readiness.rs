@@ -332,15 +332,16 @@ fn advance_leaving(view: &View<'_>, plan: &mut Plan) {
         }
         drained = false;
         let name = &record.name;
-        let text = match lacks {
-            false => format!(
-                "{name} to receive the last of this node's writes; without waiting for members \
-                 that can't be reached: pgaa-agent node leave --force"
-            ),
-            true => format!(
+        let text = if lacks {
+            format!(
                 "{name}, which lacks changes of this node that can no longer be sent; to leave anyway: \
                  pgaa-agent node leave --force, and then, on another node, pgaa-agent verify --repair"
-            ),
+            )
+        } else {
+            format!(
+                "{name} to receive the last of this node's writes; without waiting for members \
+                 that can't be reached: pgaa-agent node leave --force"
+            )
         };
         plan.waiting.push(WaitingOn::new("drain", text));
     }

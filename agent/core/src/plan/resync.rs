@@ -107,12 +107,11 @@ pub(super) fn add_findings(view: &View<'_>, plan: &mut Plan) {
 }
 
 fn unsent_finding(file: &str, is_replaced: bool) -> Finding {
-    let what = match is_replaced {
-        true => "this node was replaced. The changes that it had not sent are on no other node",
-        false => {
-            "a schema change of this node conflicted with one of the others. That change, and what was written \
+    let what = if is_replaced {
+        "this node was replaced. The changes that it had not sent are on no other node"
+    } else {
+        "a schema change of this node conflicted with one of the others. That change, and what was written \
              here after it, is not in the database any more"
-        }
     };
     Finding {
         severity: Health::Degraded,

@@ -62,9 +62,10 @@ fn drift_finding(drift: &SettingDrift, obstacle: Option<&StartObstacle>) -> Find
         _ => format!("correct it in {source}, then SELECT pg_reload_conf()"),
     };
     Finding {
-        severity: match drift.needs_restart {
-            true => Health::Critical,
-            false => Health::Degraded,
+        severity: if drift.needs_restart {
+            Health::Critical
+        } else {
+            Health::Degraded
         },
         code: FindingCode::SettingDrift.into(),
         text: format!("{name} is {value} and should be {needed} (set in {source})"),

@@ -266,9 +266,10 @@ fn member_row(
             record.map(|r| r.clock).unwrap_or_default()
         },
         gate_open: record.is_some_and(|r| r.gate_open),
-        compares_lost: match local {
-            true => around.rows.lost,
-            false => record.is_some_and(|r| r.compares_lost),
+        compares_lost: if local {
+            around.rows.lost
+        } else {
+            record.is_some_and(|r| r.compares_lost)
         },
         queued_indexes: match inputs.observed.postgres.known().filter(|_| local) {
             Some(postgres) => postgres.queued_indexes,

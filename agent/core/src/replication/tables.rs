@@ -62,9 +62,10 @@ pub fn plan_tables(
         }
         judge_keys(table, &mut verdict.findings);
         if table.replicated {
-            match table.primary_key {
-                true => verdict.report.replicated.push(table.name.clone()),
-                false => verdict.report.insert_only.push(table.name.clone()),
+            if table.primary_key {
+                verdict.report.replicated.push(table.name.clone())
+            } else {
+                verdict.report.insert_only.push(table.name.clone())
             }
             if others.is_empty() {
                 continue;

@@ -311,9 +311,10 @@ impl Window {
     /// The size of the next group.
     fn next<H: Rows>(&mut self, host: &H) -> usize {
         let last = self.0.unwrap_or(TABLES_AT_ONCE);
-        let next = match host.take_congestion() {
-            true => last / 4,
-            false => last * 2,
+        let next = if host.take_congestion() {
+            last / 4
+        } else {
+            last * 2
         };
         *self.0.insert(next.clamp(1, TABLES_AT_ONCE))
     }

@@ -233,9 +233,10 @@ pub fn classify_table(table: &str, tables: &TablesReport) -> Comparable {
     if is_in(&tables.differing) || tables.waiting.iter().any(|one| one.table == table) {
         return Comparable::Later;
     }
-    match is_in(&tables.replicated) {
-        true => Comparable::Now,
-        false => Comparable::Never,
+    if is_in(&tables.replicated) {
+        Comparable::Now
+    } else {
+        Comparable::Never
     }
 }
 
@@ -254,9 +255,10 @@ impl ReadTime {
     #[must_use]
     pub fn valid_for(self, now: ReadTime, max: Duration) -> Option<Duration> {
         let age = Duration::from_millis(now.at_ms.checked_sub(self.at_ms)?);
-        match self.run == now.run {
-            true => max.checked_sub(age),
-            false => None,
+        if self.run == now.run {
+            max.checked_sub(age)
+        } else {
+            None
         }
     }
 }

@@ -61,9 +61,10 @@ pub(super) async fn repair_all<H: Rows>(
     let orders = nodes.iter().enumerate().map(|(index, node)| {
         let repairs = repairs_for_node(wrong, &values, index);
         async move {
-            let done = match repairs.is_empty() {
-                true => Ok(Vec::new()),
-                false => host.repair(*node, table, &repairs).await,
+            let done = if repairs.is_empty() {
+                Ok(Vec::new())
+            } else {
+                host.repair(*node, table, &repairs).await
             };
             (repairs, done)
         }
@@ -161,9 +162,10 @@ fn note_outcomes(
     let done = outcomes
         .iter()
         .any(|(_, _, outcome)| *outcome == RepairOutcome::Done);
-    match done {
-        true => round.repaired.push(one.key.clone()),
-        false => round.open.push(one.key.clone()),
+    if done {
+        round.repaired.push(one.key.clone())
+    } else {
+        round.open.push(one.key.clone())
     }
     let problem = outcomes.iter().find_map(|(_, _, outcome)| match outcome {
         RepairOutcome::Refused(why) => Some(why.clone()),

@@ -141,16 +141,18 @@ fn judge_versions(nodes: &[NodeId], states: &[RowState]) -> RowResolution {
         // The nodes that should have deleted it may have skipped that, and it came late to the one that did.
         let skipped = live.is_empty() && states.iter().any(RowState::has_skipped_delete);
         let newest = known.iter().max().filter(|_| skipped);
-        return match newest.is_some_and(|(stamp, _)| deleted_later(nodes, states, *stamp)) {
-            true => RowResolution::Goes(Reason::DeletedLater),
-            false => RowResolution::Equal,
+        return if newest.is_some_and(|(stamp, _)| deleted_later(nodes, states, *stamp)) {
+            RowResolution::Goes(Reason::DeletedLater)
+        } else {
+            RowResolution::Equal
         };
     }
     let oldest = live.iter().min();
     if let Some((_, index)) = oldest {
-        let reason = match has_distinct_stamps(&live) {
-            true => Reason::OldestLive,
-            false => Reason::LiveAtAuthor,
+        let reason = if has_distinct_stamps(&live) {
+            Reason::OldestLive
+        } else {
+            Reason::LiveAtAuthor
         };
         return RowResolution::Stays(*index, reason);
     }

@@ -173,9 +173,10 @@ impl ComparisonReport {
         let refers = self.orphans.as_ref().is_none_or(OrphansReport::is_clean);
         let uncompared = self.uncompared.as_ref();
         let all = self.left_out.is_empty() && uncompared.is_none_or(UncomparedReport::is_whole);
-        let whole = match all && made_alike && refers {
-            true => ComparisonResult::Equal,
-            false => ComparisonResult::Open,
+        let whole = if all && made_alike && refers {
+            ComparisonResult::Equal
+        } else {
+            ComparisonResult::Open
         };
         tables.max().unwrap_or(ComparisonResult::Equal).max(whole)
     }
@@ -227,9 +228,10 @@ fn differing_excerpts(texts: Vec<String>) -> Vec<String> {
     };
     let pairs = texts.windows(2).map(|pair| parting(&pair[0], &pair[1]));
     let parting = pairs.min().unwrap_or(0);
-    let begin = match parting + BEFORE_PARTING > EXCERPT_CHARS_MAX {
-        true => parting - BEFORE_PARTING,
-        false => 0,
+    let begin = if parting + BEFORE_PARTING > EXCERPT_CHARS_MAX {
+        parting - BEFORE_PARTING
+    } else {
+        0
     };
     let cut = |text: String| {
         let length = text.chars().count();
@@ -252,9 +254,10 @@ impl TableReport {
         if self.different.iter().any(|row| !row.repaired) {
             return ComparisonResult::Different;
         }
-        match self.undecided.is_empty() && self.problem.is_none() && !self.cut_short {
-            true => ComparisonResult::Equal,
-            false => ComparisonResult::Open,
+        if self.undecided.is_empty() && self.problem.is_none() && !self.cut_short {
+            ComparisonResult::Equal
+        } else {
+            ComparisonResult::Open
         }
     }
 

@@ -84,9 +84,10 @@ impl Model {
 
     fn of(&self, node: NodeId) -> Result<Made, ComparisonFailure> {
         let index = usize::try_from(node.0.as_u128() - 1).unwrap();
-        match self.old == Some(index) {
-            true => Err(ComparisonFailure("upgrade it".to_owned())),
-            false => Ok(self.made.lock().unwrap()[index].clone()),
+        if self.old == Some(index) {
+            Err(ComparisonFailure("upgrade it".to_owned()))
+        } else {
+            Ok(self.made.lock().unwrap()[index].clone())
         }
     }
 }

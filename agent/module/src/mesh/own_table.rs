@@ -48,9 +48,10 @@ pub unsafe fn insert_transient(name: &CStr, message: &[Option<Datum>]) {
         || unsafe { insert_and_delete(&table, form_row(&table, message.iter().copied()).tuple()) };
     // The TOAST table needs a snapshot. None is active between two replicated rows, or just before a commit.
     // SAFETY: reads the state of this process.
-    match unsafe { pg_sys::ActiveSnapshotSet() } {
-        true => write(),
-        false => pg::with_transaction_snapshot(write),
+    if unsafe { pg_sys::ActiveSnapshotSet() } {
+        write()
+    } else {
+        pg::with_transaction_snapshot(write)
     }
 }
 
@@ -84,9 +85,10 @@ pub extern "C-unwind" fn emit_message(call: Call) -> Datum {
     }
     // SAFETY: the tuple is a copy. Our tables with this trigger have no index.
     unsafe { insert_and_delete(table, pg_sys::heap_copytuple(row.tuple())) };
-    match scope::is_mesh_process() {
-        true => row.tuple().into(),
-        false => Datum::null(),
+    if scope::is_mesh_process() {
+        row.tuple().into()
+    } else {
+        Datum::null()
     }
 }
 

@@ -70,12 +70,13 @@ pub fn note_applied(commit: Commit, position: u64) {
 
 /// Is this a backdated commit behind a position of its node? `None` if that is no longer known.
 pub fn follows_position(commit: Commit, position: u64) -> Option<bool> {
-    match progress::commit_times(commit.origin)
+    if progress::commit_times(commit.origin)
         .backdated_until
         .load(SeqCst)
         > position
     {
-        true => ORDER.share().follows(commit, position),
-        false => Some(false),
+        ORDER.share().follows(commit, position)
+    } else {
+        Some(false)
     }
 }

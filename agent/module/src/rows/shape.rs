@@ -141,9 +141,10 @@ impl Row<'_> {
             }
             copy_bytes(pg_sys::OidOutputFunctionCall(output, datum))
         };
-        match text.len() > bytes_max {
-            true => Value::TooLarge,
-            false => Value::Text(text),
+        if text.len() > bytes_max {
+            Value::TooLarge
+        } else {
+            Value::Text(text)
         }
     }
 }

@@ -33,11 +33,10 @@ unsafe extern "C-unwind" fn columns_hook(
 ) -> *mut Bitmapset {
     // SAFETY: passes the call on. This frame owns nothing, so an error may jump over it.
     unsafe {
-        match kind == IndexAttrBitmapKind::INDEX_ATTR_BITMAP_IDENTITY_KEY
-            && HistoricSnapshotActive()
-        {
-            true => RelationGetIdentityKeyBitmap(table),
-            false => RelationGetIndexAttrBitmap(table, kind),
+        if kind == IndexAttrBitmapKind::INDEX_ATTR_BITMAP_IDENTITY_KEY && HistoricSnapshotActive() {
+            RelationGetIdentityKeyBitmap(table)
+        } else {
+            RelationGetIndexAttrBitmap(table, kind)
         }
     }
 }

@@ -89,9 +89,10 @@ fn look_up(origin: u16) -> Owner {
     };
     // SAFETY: the second column is the name, a text.
     let name = unsafe { entry.datum(2).map(|name| pg::c_string(name)) }.unwrap_or_default();
-    match is_of_mesh(&name.to_string_lossy()) {
-        true => Owner::Mesh(entry.xmin()),
-        false => other,
+    if is_of_mesh(&name.to_string_lossy()) {
+        Owner::Mesh(entry.xmin())
+    } else {
+        other
     }
 }
 

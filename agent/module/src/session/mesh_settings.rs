@@ -166,9 +166,10 @@ fn restore_server_values() {
 
 fn is_kept(name: &[u8]) -> bool {
     let name = name.to_ascii_lowercase();
-    match name.contains(&b'.') {
-        true => !OWN_PREFIXES.iter().any(|own| name.starts_with(own)),
-        false => KEPT.contains(&name.as_slice()),
+    if name.contains(&b'.') {
+        !OWN_PREFIXES.iter().any(|own| name.starts_with(own))
+    } else {
+        KEPT.contains(&name.as_slice())
     }
 }
 

@@ -61,9 +61,10 @@ unsafe fn tuple_header(page: pg_sys::Page, offset: u16) -> pg_sys::HeapTupleHead
         if !(first..end).contains(&item) {
             return null_mut();
         }
-        match (*item).lp_flags() == pg_sys::LP_NORMAL {
-            true => page.add((*item).lp_off() as usize).cast(),
-            false => null_mut(),
+        if (*item).lp_flags() == pg_sys::LP_NORMAL {
+            page.add((*item).lp_off() as usize).cast()
+        } else {
+            null_mut()
         }
     }
 }

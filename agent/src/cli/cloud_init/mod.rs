@@ -157,17 +157,17 @@ fn user_data(arguments: &RenderArgs, token: &str) -> Result<String, CommandFailu
 /// Items of `runcmd`, which come after the package has created the group.
 fn status_users(users: &[String]) -> Result<String, CommandFailure> {
     let fits = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
-    let item = |user: &String| match !user.is_empty()
-        && !user.starts_with('-')
-        && user.chars().all(fits)
-    {
-        true => Ok(format!(
-            "  - [usermod, --append, --groups, {READERS_GROUP}, \"{user}\"]\n"
-        )),
-        false => Err(CommandFailure::new(
-            Exit::Configuration,
-            format!("--status-users: {user:?} is not a valid user name"),
-        )),
+    let item = |user: &String| {
+        if !user.is_empty() && !user.starts_with('-') && user.chars().all(fits) {
+            Ok(format!(
+                "  - [usermod, --append, --groups, {READERS_GROUP}, \"{user}\"]\n"
+            ))
+        } else {
+            Err(CommandFailure::new(
+                Exit::Configuration,
+                format!("--status-users: {user:?} is not a valid user name"),
+            ))
+        }
     };
     users.iter().map(item).collect()
 }

@@ -181,12 +181,13 @@ fn report_effects(members: &[MemberConfig], scope: &str) -> Result<Exit, Command
             .map(move |problem| format!("{name}: {problem}"))
     });
     let problems: Vec<String> = problems.collect();
-    match problems.is_empty() {
-        true => Ok(Exit::Ok),
-        false => Err(CommandFailure::new(
+    if problems.is_empty() {
+        Ok(Exit::Ok)
+    } else {
+        Err(CommandFailure::new(
             Exit::Degraded,
             crate::cli::acting::sanitize_lines(&problems.join("\n")),
-        )),
+        ))
     }
 }
 

@@ -85,12 +85,13 @@ async fn call_agent(global: &Global, act: ConfigAct) -> Result<ActOutcome, Comma
         .await?
         .act(Act::Config(act))
         .await?;
-    match outcome.done {
-        true => Ok(outcome),
-        false => Err(CommandFailure::new(
+    if outcome.done {
+        Ok(outcome)
+    } else {
+        Err(CommandFailure::new(
             Exit::Degraded,
             acting::sanitize_lines(&outcome.text),
-        )),
+        ))
     }
 }
 

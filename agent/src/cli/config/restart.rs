@@ -150,9 +150,10 @@ async fn restart_one(
     applied: &AppliedConfig,
 ) -> Result<(), CommandFailure> {
     let (clocks, before) = (Clocks::start(), fetch_report(global).await?);
-    let reason = match applied.restart_pending.is_empty() {
-        true => String::new(),
-        false => format!(" for {}", applied.restart_pending.join(", ")),
+    let reason = if applied.restart_pending.is_empty() {
+        String::new()
+    } else {
+        format!(" for {}", applied.restart_pending.join(", "))
     };
     warn_of_risks(&before, node)?;
     print_sanitized(&format!("{label}: draining and restarting{reason}"))?;
@@ -218,8 +219,9 @@ fn is_back(
                 && it.lag_ms.unwrap_or(0) <= old.lag_ms.unwrap_or(0) + LAG_SLACK_MS
         })
     };
-    match before.edges.iter().filter(worked).all(works) {
-        true => Ok(()),
-        false => Err("replication has not caught up"),
+    if before.edges.iter().filter(worked).all(works) {
+        Ok(())
+    } else {
+        Err("replication has not caught up")
     }
 }

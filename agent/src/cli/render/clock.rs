@@ -77,9 +77,12 @@ fn write_matrix(page: &mut Page, report: &StatusReport) {
         let mut table = Table::new(&headings);
         for from in &report.members {
             let mut cells = vec![(from.name.clone(), Tint::Plain)];
-            cells.extend(measured.iter().map(|to| match from.node == to.node {
-                true => ("-".to_owned(), Tint::Faint),
-                false => offset_cell(rows.get(&(from.node, to.node))),
+            cells.extend(measured.iter().map(|to| {
+                if from.node == to.node {
+                    ("-".to_owned(), Tint::Faint)
+                } else {
+                    offset_cell(rows.get(&(from.node, to.node)))
+                }
             }));
             cells.push((measurement_age(&rows, from, measured), Tint::Faint));
             table.add_row(cells);

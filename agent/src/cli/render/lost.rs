@@ -25,9 +25,10 @@ pub fn write_report(page: &mut Page, report: &LostReport) {
     for table in &report.tables {
         tables.add_row(table_cells(table));
     }
-    match tables.is_empty() {
-        true => page.line("no table is replicated"),
-        false => tables.write(page),
+    if tables.is_empty() {
+        page.line("no table is replicated")
+    } else {
+        tables.write(page)
     }
     for table in &report.tables {
         if let Some(problem) = &table.problem {

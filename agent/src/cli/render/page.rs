@@ -73,9 +73,10 @@ impl Page {
     /// `text` in the colour of `tint`, where there is colour.
     #[must_use]
     pub fn tinted(&self, tint: Tint, text: &str) -> String {
-        match self.colour && tint != Tint::Plain {
-            true => format!("{}{text}\x1b[0m", tint.code()),
-            false => text.to_owned(),
+        if self.colour && tint != Tint::Plain {
+            format!("{}{text}\x1b[0m", tint.code())
+        } else {
+            text.to_owned()
         }
     }
 

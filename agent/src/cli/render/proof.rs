@@ -26,9 +26,10 @@ pub fn write_report(page: &mut Page, proof: &Proof) {
             (outcome, tint),
         ]);
     }
-    match tables.is_empty() {
-        true => page.line("no table is replicated"),
-        false => tables.write(page),
+    if tables.is_empty() {
+        page.line("no table is replicated")
+    } else {
+        tables.write(page)
     }
     page.gap();
     page.line(&format!(

@@ -88,9 +88,10 @@ pub fn write_matrix(page: &mut Page, report: &StatusReport) {
         for subscriber in &report.members {
             let mut row = vec![(subscriber.name.clone(), Tint::Plain)];
             for provider in providers {
-                row.push(match subscriber.node == provider.node {
-                    true => ("-".to_owned(), Tint::Faint),
-                    false => edge_cell(edges.get(&(subscriber.node, provider.node))),
+                row.push(if subscriber.node == provider.node {
+                    ("-".to_owned(), Tint::Faint)
+                } else {
+                    edge_cell(edges.get(&(subscriber.node, provider.node)))
                 });
             }
             row.push((row_age(report, &edges, subscriber), Tint::Faint));

@@ -16,9 +16,10 @@ pub fn write_local(page: &mut Page, found: &[Unreplicated]) {
         return;
     }
     let keyless = |one: &Unreplicated| one.kind == UnreplicatedKind::NoPrimaryKey;
-    let remark = match found.iter().any(keyless) {
-        true => "each node has its own; without a key only inserts arrive",
-        false => "each node has its own",
+    let remark = if found.iter().any(keyless) {
+        "each node has its own; without a key only inserts arrive"
+    } else {
+        "each node has its own"
     };
     page.heading("NOT REPLICATED", remark);
     let is_named = |kind| {

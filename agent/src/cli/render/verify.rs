@@ -26,9 +26,10 @@ pub fn write_report(page: &mut Page, report: &ComparisonReport) {
             (outcome, tint),
         ]);
     }
-    match tables.is_empty() {
-        true => page.line("no table is replicated"),
-        false => tables.write(page),
+    if tables.is_empty() {
+        page.line("no table is replicated")
+    } else {
+        tables.write(page)
     }
     for table in &report.tables {
         write_details(page, report, table);
@@ -93,12 +94,13 @@ fn outcome_cell(table: &TableReport) -> (String, Tint) {
         ),
         (ComparisonResult::Different, None) => {
             let open = table.different.iter().filter(|row| !row.repaired).count() as u64;
-            let text = match open == differ {
-                true => count_noun(differ, "row differs", "rows differ"),
-                false => format!(
+            let text = if open == differ {
+                count_noun(differ, "row differs", "rows differ")
+            } else {
+                format!(
                     "{differ} rows differed, {}",
                     count_noun(open, "still does", "still do")
-                ),
+                )
             };
             (text, Tint::Bad)
         }
@@ -132,9 +134,10 @@ fn write_details(page: &mut Page, report: &ComparisonReport, table: &TableReport
             None => ("-".to_owned(), Tint::Bad),
         });
         let key = (row.key.join(", "), Tint::Plain);
-        let tint = match row.repaired {
-            true => Tint::Good,
-            false => Tint::Plain,
+        let tint = if row.repaired {
+            Tint::Good
+        } else {
+            Tint::Plain
         };
         let resolution = row.resolution.clone().unwrap_or_default();
         let resolution = ruled.then_some((resolution, tint));
@@ -154,16 +157,17 @@ fn write_details(page: &mut Page, report: &ComparisonReport, table: &TableReport
 /// Writes the commands that repair the rows, and that preview the repair.
 fn write_advice(page: &mut Page, reported: bool) {
     page.gap();
-    let (text, command) = match reported {
-        false => (
-            "the nodes hold different rows. Which version is right, and why:",
-            "pgaa-agent verify --repair --dry-run",
-        ),
-        true => (
+    let (text, command) = if reported {
+        (
             "the nodes hold different rows. To give all nodes the versions that are right; what was \
              there before is kept in pgaa.repairs:",
             "pgaa-agent verify --repair",
-        ),
+        )
+    } else {
+        (
+            "the nodes hold different rows. Which version is right, and why:",
+            "pgaa-agent verify --repair --dry-run",
+        )
     };
     page.paragraph("critical  ", Tint::Bad, text);
     page.paragraph("       -> ", Tint::Plain, command);

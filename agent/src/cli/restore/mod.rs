@@ -409,9 +409,10 @@ fn confirm_recovery(report: &LostReport, changed: bool) -> Result<(), CommandFai
     let mut page = new_page();
     render::write_report(&mut page, report);
     let (deleted, differing) = report.totals();
-    let also = match changed {
-        true => format!(", and sets {differing} to what they were"),
-        false => String::new(),
+    let also = if changed {
+        format!(", and sets {differing} to what they were")
+    } else {
+        String::new()
     };
     let rows = count_noun(deleted, "row", "rows");
     print_text(&format!(

@@ -34,11 +34,12 @@ pub enum Edit {
 /// The full name of a setting that all nodes can get.
 pub fn parse_name(typed: &str) -> Result<String, String> {
     let name = full_name(typed)?;
-    match keys::find_key(&name).is_none_or(ConfigKey::is_mesh_wide) {
-        true => Ok(name),
-        false => Err(format!(
+    if keys::find_key(&name).is_none_or(ConfigKey::is_mesh_wide) {
+        Ok(name)
+    } else {
+        Err(format!(
             "{name} belongs to one node: set it in that node's /etc/pgaa/agent.toml, then systemctl reload pgaa-agent"
-        )),
+        ))
     }
 }
 
@@ -55,12 +56,13 @@ fn full_name(typed: &str) -> Result<String, String> {
     let is_meant = |(section, _): (&str, &str)| {
         keys::most_similar(section, keys::section_names().into_iter()).is_some()
     };
-    match name.split_once('.').is_some_and(is_meant) {
-        true => Err(format!(
+    if name.split_once('.').is_some_and(is_meant) {
+        Err(format!(
             "{name}: {}",
             fragment::unknown_key(SettingOrigin::Mesh, &name).text
-        )),
-        false => Ok(format!("{PARAMETERS}.{name}")),
+        ))
+    } else {
+        Ok(format!("{PARAMETERS}.{name}"))
     }
 }
 
@@ -262,9 +264,10 @@ pub fn edits_of_document(
             Err(text) => problems.push(ConfigProblem::new(origin, "", text)),
         }
     }
-    match problems.is_empty() {
-        true => Ok(edits),
-        false => Err(ConfigError { problems }),
+    if problems.is_empty() {
+        Ok(edits)
+    } else {
+        Err(ConfigError { problems })
     }
 }
 

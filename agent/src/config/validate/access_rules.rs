@@ -115,11 +115,12 @@ fn check_names(list: &str) -> Result<(), String> {
         let name = name.trim_matches('"');
         name.is_empty() || name.starts_with('/') || name.len() > 64
     };
-    match list.split(',').any(is_wrong) {
-        true => Err(format!(
+    if list.split(',').any(is_wrong) {
+        Err(format!(
             "{list} must be names with commas between them, and no spaces"
-        )),
-        false => Ok(()),
+        ))
+    } else {
+        Ok(())
     }
 }
 
@@ -130,11 +131,12 @@ fn check_address(text: &str) -> Result<(), String> {
         && text.chars().all(fits)
         && last_label.starts_with(|c: char| c.is_ascii_alphabetic())
         && text.parse::<IpAddr>().is_err();
-    match is_name || is_network(text) {
-        true => Ok(()),
-        false => Err(format!(
+    if is_name || is_network(text) {
+        Ok(())
+    } else {
+        Err(format!(
             "{text} is neither a network like 10.0.2.7/32 nor a host name"
-        )),
+        ))
     }
 }
 

@@ -349,9 +349,10 @@ async fn assign_ranges(
 async fn sequences_list(node: &DaemonContext) -> anyhow::Result<ActOutcome> {
     let known = node.postgres.ddl.fix_sequences(&[], true).await?;
     let line = |one: &SequenceFix| {
-        let values = match one.ranged {
-            true => "each node has its own values",
-            false => "all nodes give the same values: pgaa-agent sequences fix",
+        let values = if one.ranged {
+            "each node has its own values"
+        } else {
+            "all nodes give the same values: pgaa-agent sequences fix"
         };
         format!(
             "{}  for {}.{}  {values}",

@@ -45,9 +45,10 @@ pub(super) struct ArchiverObservation {
 
 impl BackupKeeper {
     pub(super) async fn observe_archiver(&mut self, now: Now) {
-        let period = match self.held.archiving.since.is_some() || self.held.ownership.archives() {
-            true => POLL_ARCHIVING,
-            false => POLL_PERIOD,
+        let period = if self.held.archiving.since.is_some() || self.held.ownership.archives() {
+            POLL_ARCHIVING
+        } else {
+            POLL_PERIOD
         };
         let fresh = |observation: &ArchiverObservation| {
             let time_limit = if observation.facts.is_ok() {
@@ -129,9 +130,10 @@ impl BackupKeeper {
             return;
         };
         let since = *self.ending_since.get_or_insert(now.mono);
-        let how = match now.mono.since(since) < TERM_MAX {
-            true => Signal::SIGTERM,
-            false => Signal::SIGKILL,
+        let how = if now.mono.since(since) < TERM_MAX {
+            Signal::SIGTERM
+        } else {
+            Signal::SIGKILL
         };
         match self
             .node

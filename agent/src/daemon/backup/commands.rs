@@ -48,18 +48,20 @@ pub fn show_owner(node: &BackupContext) -> anyhow::Result<ActOutcome> {
         } else {
             ", which does not answer"
         };
-        let covered = match owner.covered {
-            true => "",
-            false => ", and has not taken a full backup yet",
+        let covered = if owner.covered {
+            ""
+        } else {
+            ", and has not taken a full backup yet"
         };
         format!(
             "{} owns the backups (epoch {}){reach}{covered}",
             owner.name, owner.epoch
         )
     });
-    let text = match report.owners.is_empty() {
-        true => "no node owns the backups yet: pgaa-agent backup status".to_owned(),
-        false => lines.collect::<Vec<_>>().join("\n"),
+    let text = if report.owners.is_empty() {
+        "no node owns the backups yet: pgaa-agent backup status".to_owned()
+    } else {
+        lines.collect::<Vec<_>>().join("\n")
     };
     Ok(ActOutcome::done(text).with_json(document))
 }

@@ -241,13 +241,15 @@ impl BackupKeeper {
                     record.is_some_and(said)
                 },
                 preference: claim::preference_rank(policy, &name, &site),
-                claim: match local {
-                    true => self.held.ownership.claim,
-                    false => word.and_then(|word| word.claim),
+                claim: if local {
+                    self.held.ownership.claim
+                } else {
+                    word.and_then(|word| word.claim)
                 },
-                owner_request: match local {
-                    true => request,
-                    false => word.and_then(|word| word.owner_request),
+                owner_request: if local {
+                    request
+                } else {
+                    word.and_then(|word| word.owner_request)
                 },
             }
         };

@@ -108,12 +108,13 @@ impl BackupKeeper {
         }
         let failed = self.pace.backup_problem()?;
         let covered = self.held.ownership.claim.is_some_and(|claim| claim.covered);
-        let (severity, what) = match covered {
-            true => (Health::Degraded, "the last backup failed"),
-            false => (
+        let (severity, what) = if covered {
+            (Health::Degraded, "the last backup failed")
+        } else {
+            (
                 Health::Critical,
                 "there is no backup of this node yet, and taking one failed",
-            ),
+            )
         };
         Some(new_finding(
             severity,
@@ -132,10 +133,13 @@ impl BackupKeeper {
         if age_ms < FAILING_TOO_LONG_MS {
             return None;
         }
-        let otherwise = || match self.pace.takes_wal() {
-            true => "the repository accepts WAL again, and the server retries within a minute"
-                .to_owned(),
-            false => "see the server's log".to_owned(),
+        let otherwise = || {
+            if self.pace.takes_wal() {
+                "the repository accepts WAL again, and the server retries within a minute"
+                    .to_owned()
+            } else {
+                "see the server's log".to_owned()
+            }
         };
         let why = self.pace.archive_problem().map(str::to_owned);
         let why = why
@@ -272,9 +276,10 @@ impl BackupKeeper {
         let unable = self.inability_reason().filter(|_| looked);
         if let (Some(why), true) = (unable, self.is_ready()) {
             let text = format!("this node can't own the backups: {why}");
-            let severity = match report.owners.is_empty() {
-                true => Health::Degraded,
-                false => Health::Ok,
+            let severity = if report.owners.is_empty() {
+                Health::Degraded
+            } else {
+                Health::Ok
             };
             findings.push(new_finding(
                 severity,

@@ -82,9 +82,10 @@ pub(super) async fn expire_former_stanzas(
             .is_some_and(|it| it.archived_at.is_some() || it.wal_last.is_none());
         let outlived =
             is_listed && from.is_some_and(|from| until.is_some_and(|until| until < from));
-        let gone = match outlived {
-            true => tool.remove_stanza(stanza).await,
-            false => tool.expire(stanza).await,
+        let gone = if outlived {
+            tool.remove_stanza(stanza).await
+        } else {
+            tool.expire(stanza).await
         };
         match gone {
             Ok(()) if outlived => {

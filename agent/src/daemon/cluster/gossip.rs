@@ -191,9 +191,12 @@ async fn send_expected_members(node: &AgentState, commands: &mpsc::Sender<Gossip
 }
 
 fn take_view(node: &AgentState, view: &GossipView, hints: &mpsc::Sender<NodeId>) {
-    let reach = |member: &MemberView| match member.liveness.is_active() {
-        true => Reach::Up,
-        false => Reach::Down,
+    let reach = |member: &MemberView| {
+        if member.liveness.is_active() {
+            Reach::Up
+        } else {
+            Reach::Down
+        }
     };
     let seen: BTreeMap<NodeId, Reach> = view
         .members

@@ -40,9 +40,10 @@ pub async fn write_heartbeats(node: Arc<AgentState>) {
             continue;
         }
         let hurry = *forming.borrow_and_update();
-        let (pause, flush) = match hurry {
-            true => (BEAT_FORMING, Flush::Now),
-            false => (BEAT, Flush::Later),
+        let (pause, flush) = if hurry {
+            (BEAT_FORMING, Flush::Now)
+        } else {
+            (BEAT, Flush::Later)
         };
         let result = node.write_heartbeat(flush).await;
         let error = result

@@ -63,9 +63,10 @@ fn decided_authority(node: &AgentState) -> Option<(KeyPrint, Option<KeyPrint>)> 
 
 /// Describes the effect on the join tokens.
 pub fn describe_token_effects(routine: bool) -> &'static str {
-    match routine {
-        true => "join tokens stay valid",
-        false => "all join tokens are revoked",
+    if routine {
+        "join tokens stay valid"
+    } else {
+        "all join tokens are revoked"
     }
 }
 
@@ -89,9 +90,10 @@ async fn take_decided(node: &Arc<ClusterContext>) -> anyhow::Result<()> {
     } else if !KeySet::is_marked(state_dir, ca) {
         return Ok(());
     }
-    match routine {
-        true => node.postgres.instance.reload_conf().await?,
-        false => end_old_sessions(&node.agent).await?,
+    if routine {
+        node.postgres.instance.reload_conf().await?
+    } else {
+        end_old_sessions(&node.agent).await?
     }
     KeySet::discard(state_dir, ca).context("the kept keys can't be removed")
 }
@@ -164,9 +166,10 @@ fn install_keys(
         "the cluster has new keys: this node no longer accepts the old ones, and {}",
         describe_token_effects(routine)
     );
-    let severity = match routine {
-        true => Severity::Info,
-        false => Severity::Warning,
+    let severity = if routine {
+        Severity::Info
+    } else {
+        Severity::Warning
     };
     node.event_with(severity, EventKind::KeysChanged, text);
     Ok(())

@@ -64,9 +64,10 @@ pub(super) fn describe_connection(node: &ClusterContext) -> anyhow::Result<ActOu
 /// Percent-encodes a part of a URI.
 fn percent_encode(text: &str) -> String {
     text.bytes().fold(String::new(), |mut encoded, byte| {
-        let _ = match byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
-            true => write!(encoded, "{}", char::from(byte)),
-            false => write!(encoded, "%{byte:02X}"),
+        let _ = if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
+            write!(encoded, "{}", char::from(byte))
+        } else {
+            write!(encoded, "%{byte:02X}")
         };
         encoded
     })

@@ -71,9 +71,10 @@ fn postmaster_identity(node: &AgentState) -> String {
 
 async fn set_required(node: &AgentState, is_required: bool) -> anyhow::Result<()> {
     let file = module_required_file(&node.settings);
-    match is_required {
-        true => durable::write(&file, b"", 0o600)?,
-        false => durable::remove(&file)?,
+    if is_required {
+        durable::write(&file, b"", 0o600)?
+    } else {
+        durable::remove(&file)?
     }
     write_file(node).await?;
     node.config.raise_revision();

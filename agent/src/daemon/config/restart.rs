@@ -95,9 +95,10 @@ async fn restart_drained(node: &ConfigContext) -> anyhow::Result<String> {
         debug!("the working configuration was not recorded: {error:#}");
     }
     let _drained = drain_node(&node.for_failover, "PostgreSQL restarts").await;
-    let outcome = match restart_or_start(node).await? {
-        true => Ok("PostgreSQL was restarted by command".to_owned()),
-        false => Err(anyhow::anyhow!(fall_back(node, true).await?)),
+    let outcome = if restart_or_start(node).await? {
+        Ok("PostgreSQL was restarted by command".to_owned())
+    } else {
+        Err(anyhow::anyhow!(fall_back(node, true).await?))
     };
     if let Ok(text) = &outcome {
         node.record_event(EventKind::PostgresRestarted, text);
@@ -255,12 +256,13 @@ async fn fall_back(node: &AgentState, edits_files: bool) -> anyhow::Result<Strin
     }
     held::close_attempt(&node.settings)?;
     node.config.raise_revision();
-    let text = match is_back {
-        true => format!(
+    let text = if is_back {
+        format!(
             "PostgreSQL did not start: {error}. It runs again with the earlier {}",
             reverted.join(", ")
-        ),
-        false => format!("PostgreSQL did not start, and is down: {error}"),
+        )
+    } else {
+        format!("PostgreSQL did not start, and is down: {error}")
     };
     node.record_event(EventKind::StartFailed, &text);
     Ok(text)

@@ -88,9 +88,10 @@ async fn apply_remote(node: &Arc<ConflictsContext>, one: &UndecidedConflict) -> 
         .conflicts
         .forget_undecided(Some(one.id))
         .await?;
-    let what = match written {
-        true => "the older row was written again",
-        false => "the later row stays: it has been changed since",
+    let what = if written {
+        "the older row was written again"
+    } else {
+        "the later row stays: it has been changed since"
     };
     let text = format!(
         "a conflict is decided, {what}: {}",
@@ -120,9 +121,10 @@ async fn write_older_row(
 /// Has status name those that a person decides, and their streams stopped.
 async fn publish_undecided(node: &ConflictsContext) -> anyhow::Result<()> {
     let asks = node.settings.policy.conflict_resolution == ConflictResolution::Error;
-    let waiting = match asks {
-        true => node.postgres.conflicts.undecided().await?,
-        false => Vec::new(),
+    let waiting = if asks {
+        node.postgres.conflicts.undecided().await?
+    } else {
+        Vec::new()
     };
     let changed = node.conflicts.update_undecided(|known| {
         let changed = *known != waiting;
@@ -150,9 +152,10 @@ pub async fn decide_conflict(
     }
     node.postgres.conflicts.forget_undecided(Some(id)).await?;
     publish_undecided(node).await?;
-    let which = match apply_remote {
-        true => "the older row was written again, on all nodes",
-        false => "the later row stays, on all nodes",
+    let which = if apply_remote {
+        "the older row was written again, on all nodes"
+    } else {
+        "the later row stays, on all nodes"
     };
     let text = format!(
         "conflict {id} is decided, {which}: {}",

@@ -408,9 +408,10 @@ fn standby_names(
     subscribers: &Subscribers,
     confirming: &BTreeSet<NodeId>,
 ) -> String {
-    match takes_writes(node) {
-        true => Standbys::wanted_standbys(policy, subscribers, confirming).to_string(),
-        false => String::new(),
+    if takes_writes(node) {
+        Standbys::wanted_standbys(policy, subscribers, confirming).to_string()
+    } else {
+        String::new()
     }
 }
 

@@ -108,9 +108,10 @@ fn apply_lease(
 ) -> (HomeAnnouncement, HomeReport) {
     // Missing copies are no reason to hand over: a successor would have to confirm the same commits.
     node.home_lease.set_readiness(
-        match takes_writes(inputs) && !is_disk_full(node) && !admits_nobody(node) {
-            true => Readiness::Able,
-            false => Readiness::Unable,
+        if takes_writes(inputs) && !is_disk_full(node) && !admits_nobody(node) {
+            Readiness::Able
+        } else {
+            Readiness::Unable
         },
     );
     let mesh = node.home_lease.view().0.home;

@@ -20,9 +20,10 @@ const ALLOWED_FOR: Duration = Duration::from_secs(4);
 
 /// For as long as the agent runs.
 pub async fn run(node: Arc<FailoverContext>) {
-    let length = match node.settings.writes.has_lease() {
-        true => Duration::ZERO,
-        false => ALLOWED_FOR,
+    let length = if node.settings.writes.has_lease() {
+        Duration::ZERO
+    } else {
+        ALLOWED_FOR
     };
     let (mut runner, mut known) = (JOB.runner(&node), None);
     loop {

@@ -41,12 +41,11 @@ pub async fn run(node: Arc<HealthContext>) {
             .iter()
             .filter_map(|member| stall_candidate(&node, &report, member))
             .collect();
-        let causes = match late.is_empty() {
-            true => {
-                node.for_conflicts.conflicts.clear_errors();
-                Vec::new()
-            }
-            false => find_causes(&node, &late).await,
+        let causes = if late.is_empty() {
+            node.for_conflicts.conflicts.clear_errors();
+            Vec::new()
+        } else {
+            find_causes(&node, &late).await
         };
         let codes = |findings: &[Finding]| {
             findings

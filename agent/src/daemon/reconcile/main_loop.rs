@@ -249,12 +249,13 @@ impl Reconciler {
         }
         self.roles_carried = Some(observation.now.mono);
         let postgres = observation.observed.postgres.known();
-        let password = match postgres.is_some_and(|postgres| postgres.roles.travel) {
-            true => None,
-            false => Verifier::configured(&node.settings.postgres).unwrap_or_else(|error| {
+        let password = if postgres.is_some_and(|postgres| postgres.roles.travel) {
+            None
+        } else {
+            Verifier::configured(&node.settings.postgres).unwrap_or_else(|error| {
                 error!("the owner gets no password; set it with ALTER ROLE: {error}");
                 None
-            }),
+            })
         };
         if let Err(error) = node.postgres.ddl.carry_roles(password.as_ref()).await {
             warn!("roles could not be published or applied; the next attempt follows: {error}");
@@ -289,9 +290,10 @@ impl Reconciler {
         let lifecycle = node.cluster.lifecycle();
         // Read it before the server is observed: what a member says it has applied was there before.
         let roster = node.cluster.roster();
-        let mut postgres = match node.settings.policy.is_witness {
-            true => Fact::Unknown("a witness has none".to_owned()),
-            false => node.postgres.observer.observe(node.clocks).await,
+        let mut postgres = if node.settings.policy.is_witness {
+            Fact::Unknown("a witness has none".to_owned())
+        } else {
+            node.postgres.observer.observe(node.clocks).await
         };
         self.judge.inspect(node, &mut postgres).await;
         if let Fact::Known(facts) = &mut postgres {

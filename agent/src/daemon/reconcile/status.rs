@@ -331,10 +331,11 @@ fn refused_token(node: &DaemonContext) -> Option<Finding> {
         .formation
         .token_refusal(node.clocks.mono())?;
     let (_, path) = node.for_cluster.trust.token_file.as_ref()?;
-    let install = match path.starts_with(CREDENTIALS) {
-        true => "write it to /etc/pgaa/token here, and set cluster.token_file to that, because the systemd credential takes \
-         precedence otherwise".to_owned(),
-        false => format!("write it to {} here", path.display()),
+    let install = if path.starts_with(CREDENTIALS) {
+        "write it to /etc/pgaa/token here, and set cluster.token_file to that, because the systemd credential takes \
+         precedence otherwise".to_owned()
+    } else {
+        format!("write it to {} here", path.display())
     };
     node.cluster.with_roster(|_| ()).is_none().then(|| Finding {
         severity: Health::Critical,

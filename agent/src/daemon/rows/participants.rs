@@ -213,9 +213,10 @@ impl<'a> Participants<'a> {
             }
             let address = self.address(of)?;
             // A repair that has a slot may ask for parts.
-            let _slot = match matches!(request, RowCheckRequest::Part(..)) {
-                true => None,
-                false => self.node.rows.call_slot(of).await,
+            let _slot = if matches!(request, RowCheckRequest::Part(..)) {
+                None
+            } else {
+                self.node.rows.call_slot(of).await
             };
             Ok(self
                 .node

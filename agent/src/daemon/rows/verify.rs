@@ -36,12 +36,13 @@ pub async fn answer_request(
     request: TableCompareRequest,
 ) -> anyhow::Result<CompareAnswer> {
     let sql = &node.postgres;
-    let _slot = match matches!(
+    let _slot = if matches!(
         request,
         TableCompareRequest::Beat | TableCompareRequest::Heartbeats
     ) {
-        true => None,
-        false => node.rows.reading_slot().await,
+        None
+    } else {
+        node.rows.reading_slot().await
     };
     Ok(match request {
         TableCompareRequest::Digest(range) => {
@@ -177,9 +178,10 @@ async fn compare_all(
     let known = BTreeSet::from_iter(replicated);
     let compared: Vec<String> = compared.into_iter().filter(|t| known.contains(t)).collect();
     let orphans = super::orphans::find_orphans(&participants, &compared, request.eager).await;
-    let uncompared = match request.tables.is_empty() {
-        true => Some(report_uncompared(&participants, &known).await),
-        false => None,
+    let uncompared = if request.tables.is_empty() {
+        Some(report_uncompared(&participants, &known).await)
+    } else {
+        None
     };
     let report = ComparisonReport {
         schema_version: SCHEMA_VERSION,
@@ -358,11 +360,12 @@ async fn one_table(comparison: Comparison<'_>, name: &str, progress: Progress<'_
     let mode = refusal
         .as_ref()
         .map_or(request.repair_mode, |_| RepairMode::Off);
-    let mut report = match keyless {
-        true => super::keyless::verify_and_repair(participants, name, request.eager, mode)
+    let mut report = if keyless {
+        super::keyless::verify_and_repair(participants, name, request.eager, mode)
             .await
-            .unwrap_or_else(|failure| TableReport::failed(name, failure.to_string())),
-        false => keyed_table(comparison, name, mode, progress).await,
+            .unwrap_or_else(|failure| TableReport::failed(name, failure.to_string()))
+    } else {
+        keyed_table(comparison, name, mode, progress).await
     };
     if mode != request.repair_mode {
         report

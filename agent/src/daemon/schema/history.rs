@@ -100,9 +100,10 @@ pub async fn check_schemas(node: &SchemaContext) -> anyhow::Result<ActOutcome> {
     let found = node.postgres.ddl.check_schema().await?;
     let one = |(what, help): &(String, String)| format!("{what}\n  -> {help}");
     let lines: Vec<String> = found.iter().map(one).collect();
-    let text = match lines.is_empty() {
-        true => "everything in this schema can be replicated".to_owned(),
-        false => lines.join("\n"),
+    let text = if lines.is_empty() {
+        "everything in this schema can be replicated".to_owned()
+    } else {
+        lines.join("\n")
     };
     let rows = found
         .iter()

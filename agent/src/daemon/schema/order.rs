@@ -93,9 +93,10 @@ pub(super) async fn run(node: &Arc<SchemaContext>) {
     loop {
         runner.await_due().await;
         let own = node.server.last_facts().map(|facts| facts.schema_changes);
-        let outcome = match own == checked {
-            true => Ok(true),
-            false => check_reordered(node, &mut difference).await,
+        let outcome = if own == checked {
+            Ok(true)
+        } else {
+            check_reordered(node, &mut difference).await
         };
         match outcome {
             Ok(true) => checked = own,

@@ -128,9 +128,10 @@ pub fn schema_findings(node: &SchemaContext) -> Vec<Finding> {
         && time >= LONG
     {
         let users = node.schema.votes.users();
-        let by = match users.is_empty() {
-            true => String::new(),
-            false => format!(" by {}", users.join(", ")),
+        let by = if users.is_empty() {
+            String::new()
+        } else {
+            format!(" by {}", users.join(", "))
         };
         let text = format!(
             "the schema is being changed on {}{by}, for {} s so far, and no other node can change it",

@@ -51,9 +51,10 @@ impl JoinState {
     /// The problems that block the join.
     pub fn problems(&self) -> Vec<JoinProblem> {
         let found = self.problems.borrow().clone();
-        match found.is_empty() {
-            true => Vec::from_iter(self.failure.borrow().clone()),
-            false => found,
+        if found.is_empty() {
+            Vec::from_iter(self.failure.borrow().clone())
+        } else {
+            found
         }
     }
 

@@ -133,9 +133,10 @@ impl SchemaVotes {
         now: Mono,
     ) -> Result<SchemaResponse, Refusal> {
         let mut kept = self.kept.lock();
-        let mut next = match kept.cluster == Some(cluster) {
-            true => kept.voter.clone(),
-            false => Voter::start(Granted::default(), now),
+        let mut next = if kept.cluster == Some(cluster) {
+            kept.voter.clone()
+        } else {
+            Voter::start(Granted::default(), now)
         };
         let answer = next.answer(from, request, around, now);
         if next.granted() != kept.voter.granted() {

@@ -128,9 +128,10 @@ impl Store {
         &self,
         background_checkpoints: &BackgroundCheckpoints,
     ) -> Result<(), DurableError> {
-        match background_checkpoints.is_empty() {
-            false => durable::write_json(&self.file("wholes.json"), background_checkpoints),
-            true => durable::remove(&self.file("wholes.json")),
+        if background_checkpoints.is_empty() {
+            durable::remove(&self.file("wholes.json"))
+        } else {
+            durable::write_json(&self.file("wholes.json"), background_checkpoints)
         }
     }
 

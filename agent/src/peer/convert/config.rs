@@ -26,9 +26,10 @@ pub(super) fn decode_mesh_config(config: wire::MeshConfig) -> Decoded<MeshConfig
         values: values.map(|it| (it.name, it.toml)).collect(),
         files: files.map(file).collect(),
     };
-    match config.bytes() > BYTES_MAX {
-        true => invalid_field("config", "is too large"),
-        false => Ok(config),
+    if config.bytes() > BYTES_MAX {
+        invalid_field("config", "is too large")
+    } else {
+        Ok(config)
     }
 }
 

@@ -12,9 +12,10 @@ use wire::home_lease_request::Kind;
 const TERM_MAX: u64 = 1 << 62;
 
 fn decode_term(number: u64) -> Decoded<u64> {
-    match number < TERM_MAX {
-        true => Ok(number),
-        false => invalid_field("home_lease.term", "is too large"),
+    if number < TERM_MAX {
+        Ok(number)
+    } else {
+        invalid_field("home_lease.term", "is too large")
     }
 }
 

@@ -11,9 +11,10 @@ use wire::schema_lease_request::Kind;
 const TERM_MAX: u64 = 1 << 62;
 
 fn decode_term(field: &'static str, number: u64) -> Decoded<Term> {
-    match number < TERM_MAX {
-        true => Ok(Term(number)),
-        false => invalid_field(field, "is too large"),
+    if number < TERM_MAX {
+        Ok(Term(number))
+    } else {
+        invalid_field(field, "is too large")
     }
 }
 

@@ -168,9 +168,10 @@ pub(in crate::postgres) async fn supported_format(
     }
     let made = sql!("migrations_made");
     let found = scalar::<i32>(made.name, &session.row(&made, &[]).await?)?.unsigned_abs();
-    match found > known {
-        true => Err(SqlError::AgentTooOld { found, known }),
-        false => Ok(found),
+    if found > known {
+        Err(SqlError::AgentTooOld { found, known })
+    } else {
+        Ok(found)
     }
 }
 

@@ -388,9 +388,10 @@ impl Session {
         what: &'static str,
         work: impl Future<Output = Result<T, tokio_postgres::Error>>,
     ) -> Result<T, SqlError> {
-        let purpose = match self.is_patient.load(Ordering::Relaxed) {
-            true => Purpose::Change,
-            false => self.purpose,
+        let purpose = if self.is_patient.load(Ordering::Relaxed) {
+            Purpose::Change
+        } else {
+            self.purpose
         };
         let after = purpose.client_timeout();
         self.mark_dirty();
@@ -569,10 +570,10 @@ impl Session {
 /// The server's words, and what helps where it doesn't know a setting that `pinned` names.
 fn rejection_message(error: &tokio_postgres::error::DbError) -> String {
     let message = error.message().to_owned();
-    match *error.code() == SqlState::UNDEFINED_OBJECT && message.contains("configuration parameter")
-    {
-        true => format!("{message}; it is older than 15.8: install the newest minor version"),
-        false => message,
+    if *error.code() == SqlState::UNDEFINED_OBJECT && message.contains("configuration parameter") {
+        format!("{message}; it is older than 15.8: install the newest minor version")
+    } else {
+        message
     }
 }
 

@@ -134,9 +134,10 @@ pub fn working_parameters(settings: &[SettingRow], files: &[FileRow]) -> Paramet
     for row in settings {
         if last_line(files, &row.name).is_none_or(|line| line.error.is_some()) {
             let name = row.name.to_ascii_lowercase();
-            match row.source == "configuration file" {
-                true => working.insert(name, row.setting.clone()),
-                false => working.remove(&name),
+            if row.source == "configuration file" {
+                working.insert(name, row.setting.clone())
+            } else {
+                working.remove(&name)
             };
         }
     }
@@ -161,9 +162,10 @@ fn module_awaits_restart(
             .rfind(|line| line.name.as_deref() == Some(LIBRARIES))
             .and_then(|line| line.setting.as_ref()),
     };
-    match next.is_some_and(|libraries| split_list(libraries).contains(&path)) {
-        true => Ok(true),
-        false => Err(ModuleProblem::NotPreloaded(path)),
+    if next.is_some_and(|libraries| split_list(libraries).contains(&path)) {
+        Ok(true)
+    } else {
+        Err(ModuleProblem::NotPreloaded(path))
     }
 }
 

@@ -112,9 +112,10 @@ impl Library {
     pub fn preload(self, owner: &Owner) -> Result<Preload, ProvisionError> {
         let path = self.copy.display().to_string();
         let copied = owner.run_as(|| self.copy.exists())?;
-        Ok(self.shipped.and(match copied {
-            true => Ok(path),
-            false => Err(ModuleProblem::NotPreloaded(path)),
+        Ok(self.shipped.and(if copied {
+            Ok(path)
+        } else {
+            Err(ModuleProblem::NotPreloaded(path))
         }))
     }
 }

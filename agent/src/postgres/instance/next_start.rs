@@ -68,12 +68,13 @@ fn overridden_obstacle(item: &Item, line: &Assigned) -> StartObstacle {
                 .into_iter()
                 .filter(is_theirs)
                 .collect();
-            let instead = match theirs.is_empty() {
-                true => String::new(),
-                false => format!(
+            let instead = if theirs.is_empty() {
+                String::new()
+            } else {
+                format!(
                     "; to add your libraries: pgaa-agent config set {name}+={}",
                     theirs.join(",")
-                ),
+                )
             };
             ("pglogical and the server module in it".to_owned(), instead)
         }
@@ -93,18 +94,20 @@ fn overridden_obstacle(item: &Item, line: &Assigned) -> StartObstacle {
 /// Describes where a line comes from.
 #[must_use]
 pub fn describe_source(line: &Assigned) -> String {
-    match line.is_by_alter_system() {
-        true => "ALTER SYSTEM".to_owned(),
-        false => line.location(),
+    if line.is_by_alter_system() {
+        "ALTER SYSTEM".to_owned()
+    } else {
+        line.location()
     }
 }
 
 /// How to remove a line.
 #[must_use]
 pub fn removal_command(name: &str, line: &Assigned) -> String {
-    match line.is_by_alter_system() {
-        true => format!("ALTER SYSTEM RESET {name}"),
-        false => format!("remove {}", line.location()),
+    if line.is_by_alter_system() {
+        format!("ALTER SYSTEM RESET {name}")
+    } else {
+        format!("remove {}", line.location())
     }
 }
 

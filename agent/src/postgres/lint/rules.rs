@@ -125,9 +125,10 @@ fn name_queries(lexemes: &[Lexeme], known: &mut BTreeSet<String>) {
         match &item.token {
             Token::Text(text) => name_queries(&scan_tokens(text), known),
             Token::Word(word) => {
-                let next = match is_sign(token_at(lexemes, at + 1), '(') {
-                    true => after_parenthesis(lexemes, at + 1),
-                    false => at + 1,
+                let next = if is_sign(token_at(lexemes, at + 1), '(') {
+                    after_parenthesis(lexemes, at + 1)
+                } else {
+                    at + 1
                 };
                 let query = is_word(token_at(lexemes, next), &["as"])
                     && (is_sign(token_at(lexemes, next + 1), '(')

@@ -142,9 +142,12 @@ fn cast_elements<'a>(array: &[Term<'a>], to: &[Term<'a>], parens: bool) -> Optio
         return None;
     };
     let cast = |element: &[Term<'a>]| {
-        cast_elements(element, to, parens).unwrap_or_else(|| match parens {
-            true => [&[Parens(element.to_vec()), Token("::")], to].concat(),
-            false => [element, &[Token("::")], to].concat(),
+        cast_elements(element, to, parens).unwrap_or_else(|| {
+            if parens {
+                [&[Parens(element.to_vec()), Token("::")], to].concat()
+            } else {
+                [element, &[Token("::")], to].concat()
+            }
         })
     };
     let each: Vec<_> = elements

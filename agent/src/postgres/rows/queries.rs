@@ -173,10 +173,11 @@ pub(in crate::postgres) async fn canonical_keys(
             found.push(scalar(WHAT, &row)?);
         }
     }
-    match found.len() == keys.len() {
-        true => Ok(found),
-        false => Err(unexpected_result(
+    if found.len() == keys.len() {
+        Ok(found)
+    } else {
+        Err(unexpected_result(
             "a key has another number of columns".to_owned(),
-        )),
+        ))
     }
 }

@@ -53,9 +53,10 @@ impl QueuedRow {
     /// The entry for this row's whole table.
     #[must_use]
     pub fn whole_table_entry(&self) -> QueuedKey {
-        let by = match self.lost {
-            true => QueueReason::Lost,
-            false => QueueReason::Schema,
+        let by = if self.lost {
+            QueueReason::Lost
+        } else {
+            QueueReason::Schema
         };
         QueuedKey {
             skipped_us: self.skipped_us,

@@ -158,9 +158,10 @@ impl Repairs {
     /// users nothing more may run in the session (see `schema/functions/security/run_as.sql`). Where a constraint has to be
     /// checked from here, each row has a transaction of several statements.
     fn at_once(&self) -> usize {
-        match self.queries.runs_code || self.queries.deferrable {
-            true => 1,
-            false => PIPELINE,
+        if self.queries.runs_code || self.queries.deferrable {
+            1
+        } else {
+            PIPELINE
         }
     }
 
@@ -364,9 +365,10 @@ impl Repairs {
         key: &Key,
     ) -> Result<RepairOutcome, SqlError> {
         let outcome = self.repair_by(statement, params).await?;
-        let conflicting = match outcome == RepairOutcome::Done {
-            true => self.conflicting_keys(values, key).await?.into_iter().next(),
-            false => None,
+        let conflicting = if outcome == RepairOutcome::Done {
+            self.conflicting_keys(values, key).await?.into_iter().next()
+        } else {
+            None
         };
         Ok(conflicting.map_or(outcome, RepairOutcome::Blocked))
     }

@@ -85,11 +85,11 @@ impl Rows {
         // After the rows: a delete that is not in the list yet is one after this look. Batches share one reading for
         // each fence: a later delete makes the two passes of a check differ.
         let is_needless = !needs_deletes && keys.iter().all(|key| rows.contains_key(key));
-        let named =
-            match is_needless || keys.len() >= BATCH_MIN && self.has_read_since_fence().await {
-                true => 0,
-                false => self.name_deletes(None).await?.queued,
-            };
+        let named = if is_needless || keys.len() >= BATCH_MIN && self.has_read_since_fence().await {
+            0
+        } else {
+            self.name_deletes(None).await?.queued
+        };
         let session = self.pool.take(Purpose::Queue).await?;
         let deleted = own_deletes(&session, table, &keys).await?;
         let known = sql!("deletes_known");

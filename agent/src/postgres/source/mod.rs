@@ -377,12 +377,13 @@ fn spawn_program(command: &mut Command, program: &Path) -> Result<Child, SourceE
 
 pub(in crate::postgres) async fn end_of_script(mut child: Child) -> Result<(), SourceError> {
     let complaint = read_stderr(&mut child).await;
-    match child.wait().await.is_ok_and(|status| status.success()) {
-        true => Ok(()),
-        false => Err(SourceError::Failed {
+    if child.wait().await.is_ok_and(|status| status.success()) {
+        Ok(())
+    } else {
+        Err(SourceError::Failed {
             program: "psql",
             complaint,
-        }),
+        })
     }
 }
 

@@ -97,13 +97,14 @@ impl Source {
         let mut wire = self.connect(&[]).await?;
         wire.send_query(sql!("source_has").text).await?;
         wire.send_query(POSITIONS).await?;
-        match read_texts(&mut wire)
+        if read_texts(&mut wire)
             .await?
             .get(1)
             .is_some_and(|word| word == "t")
         {
-            true => read_texts(&mut wire).await,
-            false => Ok(Vec::new()),
+            read_texts(&mut wire).await
+        } else {
+            Ok(Vec::new())
         }
     }
 }

@@ -38,9 +38,10 @@ pub(in crate::postgres) async fn read_structure(
     in_mesh: bool,
 ) -> Result<Structure, SqlError> {
     let sql = sql!("tables");
-    let sent = match migrated {
-        true => read_send_modes(session).await?,
-        false => SendModes::default(),
+    let sent = if migrated {
+        read_send_modes(session).await?
+    } else {
+        SendModes::default()
     };
     let of_extensions = sent.whole_database && in_mesh;
     // In one snapshot: nodes that have the same changes compare their tables.
@@ -49,9 +50,10 @@ pub(in crate::postgres) async fn read_structure(
         let rows = session
             .rows(&sql, &[excluded, &sent.row_changes, &of_extensions])
             .await?;
-        let replicated = match prepared {
-            true => replicated_oids(session).await?,
-            false => BTreeSet::new(),
+        let replicated = if prepared {
+            replicated_oids(session).await?
+        } else {
+            BTreeSet::new()
         };
         let number = if migrated {
             schema_change_digest(session).await?

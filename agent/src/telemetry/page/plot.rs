@@ -53,9 +53,10 @@ impl Axes {
             .filter_map(|bucket| Some((bucket, value(bucket)?)))
         {
             let x = self.x(bucket);
-            let _ = match last.replace(x + 1) == Some(x) {
-                true => write!(path, "L{x} {}", self.y(value)),
-                false => write!(path, "M{x} {}h0", self.y(value)),
+            let _ = if last.replace(x + 1) == Some(x) {
+                write!(path, "L{x} {}", self.y(value))
+            } else {
+                write!(path, "M{x} {}h0", self.y(value))
             };
         }
         path

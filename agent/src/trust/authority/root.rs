@@ -53,9 +53,10 @@ impl Authority {
 
     /// The root certificate that applications should trust.
     pub fn root_certificate(&self, now: Wall) -> Result<CertificateDer<'static>, AuthorityError> {
-        match self.is_own() {
-            true => Ok(self.root(now)?.certificate),
-            false => Ok(self.certificate.clone()),
+        if self.is_own() {
+            Ok(self.root(now)?.certificate)
+        } else {
+            Ok(self.certificate.clone())
         }
     }
 

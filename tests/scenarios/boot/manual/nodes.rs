@@ -20,12 +20,13 @@ pub(super) fn create_token(member: &Machine) -> Result<String> {
 }
 
 pub(super) fn with_token(user_data: &str, token: &str) -> String {
-    let replaced = user_data
-        .lines()
-        .map(|line| match line.trim().starts_with("pgaa1.") {
-            true => format!("      {token}\n"),
-            false => format!("{line}\n"),
-        });
+    let replaced = user_data.lines().map(|line| {
+        if line.trim().starts_with("pgaa1.") {
+            format!("      {token}\n")
+        } else {
+            format!("{line}\n")
+        }
+    });
     replaced.collect()
 }
 

@@ -319,9 +319,10 @@ impl Drop for Place {
             for log in logs.filter(|log| log.file_name().to_string_lossy().contains(name.as_str()))
             {
                 let path = log.path();
-                let removed = match path.is_dir() {
-                    true => fs::remove_dir_all(&path),
-                    false => fs::remove_file(&path),
+                let removed = if path.is_dir() {
+                    fs::remove_dir_all(&path)
+                } else {
+                    fs::remove_file(&path)
                 };
                 if let Err(error) = removed {
                     eprintln!("{} is still there: {error}", log.path().display());

@@ -126,11 +126,12 @@ fn outcome(node: &Node, statement: &str) -> Result<(String, String)> {
     psql.args(["-Xq", "-v", "VERBOSITY=verbose", "-c", statement]);
     let ended = output(&mut psql)?;
     let message = String::from_utf8_lossy(&ended.stderr).into_owned();
-    let state = match ended.status.success() {
-        true => Some("00000"),
-        false => message
+    let state = if ended.status.success() {
+        Some("00000")
+    } else {
+        message
             .split_once("ERROR:  ")
-            .and_then(|(_, rest)| rest.get(..5)),
+            .and_then(|(_, rest)| rest.get(..5))
     };
     let state = state.with_context(|| message.clone())?.to_owned();
     // As on one server, maintenance can deadlock with a statement.

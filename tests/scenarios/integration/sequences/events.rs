@@ -89,9 +89,10 @@ fn no_value_is_given_twice_whatever_happens() -> Result<()> {
 impl<'a> Trial<'a> {
     fn writers(&self) -> Result<Vec<&'a Node>> {
         let all: Vec<&Node> = self.cluster.nodes().iter().collect();
-        match self.has_home {
-            true => Ok(vec![await_home(self.cluster, &all)?]),
-            false => Ok(all),
+        if self.has_home {
+            Ok(vec![await_home(self.cluster, &all)?])
+        } else {
+            Ok(all)
         }
     }
 

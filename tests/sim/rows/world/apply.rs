@@ -15,9 +15,10 @@ impl World {
         let next = self.arrived(from, to);
         let change = self.nodes[from].sent[next].0.clone();
         self.note(|| format!("{to} applies {change:?} of {from}"));
-        let outcome = match self.is_ordered {
-            true => self.change_in_order(from, to),
-            false => self.change(to, &change),
+        let outcome = if self.is_ordered {
+            self.change_in_order(from, to)
+        } else {
+            self.change(to, &change)
         };
         if let Err(Rival(rival)) = outcome {
             self.nodes[to].ordering.anomalies += 1;
@@ -52,9 +53,10 @@ impl World {
         let (content, stamp) = new;
         if let Some(row) = self.nodes[to].rows.get(key).copied() {
             self.name(to, key, None);
-            return match stamp.at_us >= row.stamp.at_us {
-                true => self.replace(to, key, new),
-                false => Ok(()),
+            return if stamp.at_us >= row.stamp.at_us {
+                self.replace(to, key, new)
+            } else {
+                Ok(())
             };
         }
         let Some(rival) = self.rival(to, key, content) else {
@@ -83,9 +85,10 @@ impl World {
         if stamp.at_us <= row.stamp.at_us {
             self.name(to, key, None);
         }
-        match stamp.at_us >= row.stamp.at_us {
-            true => self.replace(to, key, new),
-            false => Ok(()),
+        if stamp.at_us >= row.stamp.at_us {
+            self.replace(to, key, new)
+        } else {
+            Ok(())
         }
     }
 
@@ -112,9 +115,10 @@ impl World {
         let suspects = &mut self.nodes[to].suspects;
         let suspect = suspects.entry(key.clone()).or_default();
         suspect.skipped_us = suspect.skipped_us.max(Some(stamp.at_us));
-        let kind = match self.stuck.remove(&(from, to)) {
-            true => "changes that stopped a stream and were skipped",
-            false => "other changes that were skipped",
+        let kind = if self.stuck.remove(&(from, to)) {
+            "changes that stopped a stream and were skipped"
+        } else {
+            "other changes that were skipped"
         };
         self.count(kind);
         self.nodes[to].applied.insert(from, next + 1);

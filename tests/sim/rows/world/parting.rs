@@ -168,9 +168,10 @@ impl World {
         match &self.parting {
             Some(parting) if parting.gone && parting.who == to => 0,
             Some(parting) if parting.gone && parting.who == from => {
-                match parting.followers.contains(&to) {
-                    true => parting.reaches[&to],
-                    false => 0,
+                if parting.followers.contains(&to) {
+                    parting.reaches[&to]
+                } else {
+                    0
                 }
             }
             Some(_) | None => sent,
@@ -183,9 +184,10 @@ impl World {
             return BTreeSet::new();
         };
         let arrived = self.members().into_iter().map(|to| self.arrived(who, to));
-        let arrived = match self.is_gone(who) {
-            true => arrived.max().unwrap_or(0),
-            false => usize::MAX,
+        let arrived = if self.is_gone(who) {
+            arrived.max().unwrap_or(0)
+        } else {
+            usize::MAX
         };
         let sent = self.nodes[who].sent.iter().skip(arrived);
         sent.filter_map(|(change, stamp)| Some((change.key()?.clone(), *stamp)))

@@ -185,9 +185,10 @@ impl Proposer {
                 MemberVerdict::Yes(_) | MemberVerdict::Unable => {}
             }
         }
-        match compare.is_empty() {
-            false => Some(ProposerStep::Compare(compare)),
-            true => outbid.then_some(ProposerStep::Retry),
+        if compare.is_empty() {
+            outbid.then_some(ProposerStep::Retry)
+        } else {
+            Some(ProposerStep::Compare(compare))
         }
     }
 }

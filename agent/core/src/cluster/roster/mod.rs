@@ -182,9 +182,10 @@ impl Roster {
 
     /// Stores a record, whatever was known of its node.
     pub fn insert(&mut self, record: NodeRecord) {
-        match record.epoch.is_witness() {
-            true => self.witnesses.insert(record.node, record),
-            false => self.records.insert(record.node, record),
+        if record.epoch.is_witness() {
+            self.witnesses.insert(record.node, record)
+        } else {
+            self.records.insert(record.node, record)
         };
     }
 

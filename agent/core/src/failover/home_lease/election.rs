@@ -30,12 +30,13 @@ impl Answers {
             .iter()
             .filter(|voter| **voter == host.me() || host.is_reachable(**voter));
         let replies = join_all(reachable.map(|voter| async move {
-            match *voter == host.me() {
-                true => (
+            if *voter == host.me() {
+                (
                     *voter,
                     Reply::Answered(answer_request(host, *voter, request).await),
-                ),
-                false => (*voter, host.request(*voter, request).await),
+                )
+            } else {
+                (*voter, host.request(*voter, request).await)
             }
         }));
         let (mut of, mut other_mode) = (BTreeMap::new(), None);

@@ -206,9 +206,10 @@ pub async fn renew_grant(host: &impl HomeLeaseHost, vote: Vote) {
     };
     let mut known = None;
     loop {
-        let renewal = match close_own(host, vote).await {
-            true => host.renew(home, vote.term, pace.length).await,
-            false => None,
+        let renewal = if close_own(host, vote).await {
+            host.renew(home, vote.term, pace.length).await
+        } else {
+            None
         };
         let now = host.now();
         let until = now.plus(with_drift_margin(pace.length));

@@ -381,9 +381,10 @@ impl LeaseClaim {
         if late < ROUND && may_win && !is_outdated {
             return Vec::new();
         }
-        let retry = match is_outdated {
-            true => now,
-            false => now.plus(self.pause),
+        let retry = if is_outdated {
+            now
+        } else {
+            now.plus(self.pause)
         };
         self.pause = (self.pause * 2).min(RETRY_MAX);
         self.obstacle = find_obstacle(pending, voters).or(self.obstacle.take());

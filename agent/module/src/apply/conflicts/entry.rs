@@ -347,8 +347,9 @@ fn key_row(shape: &Shape, values: &[Value]) -> Json {
 fn older_row(shape: &Shape, row: Row) -> Json {
     let values = row.values(shape, OLDER_ROW_BYTES_MAX, false);
     let sent = (0..values.len()).filter(|index| values[*index] != Value::Unchanged);
-    match values.contains(&Value::TooLarge) {
-        true => b"{}".to_vec(),
-        false => columns_json(shape, &values, sent),
+    if values.contains(&Value::TooLarge) {
+        b"{}".to_vec()
+    } else {
+        columns_json(shape, &values, sent)
     }
 }

@@ -27,9 +27,10 @@ pub fn merge_rows<'a>(
     row: Row<'a>,
     conflicting: &ConflictingRow<'a>,
 ) -> Outcome {
-    let (kept, lost) = match conflicting.row.compare_key(row).is_lt() {
-        true => (conflicting.row, row),
-        false => (row, conflicting.row),
+    let (kept, lost) = if conflicting.row.compare_key(row).is_lt() {
+        (conflicting.row, row)
+    } else {
+        (row, conflicting.row)
     };
     let (columns, rules) = (key_columns(table), merge::rules_of(table.oid()));
     let key: Values = columns

@@ -60,9 +60,10 @@ impl Cursor {
         let read = segment
             .chain(self.large.iter().map(|it| &it.frames))
             .map(|it| it.offset);
-        match self.is_at_end(spool) {
-            true => 0,
-            false => spool.bytes_after(self.position).saturating_sub(read.sum()),
+        if self.is_at_end(spool) {
+            0
+        } else {
+            spool.bytes_after(self.position).saturating_sub(read.sum())
         }
     }
 

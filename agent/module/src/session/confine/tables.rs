@@ -36,9 +36,10 @@ pub fn table_owners() -> Owners<Oid> {
     let counted = uses.iter().filter(|table| table.is_open == any_open);
     let mut owners: Vec<Oid> = counted.map(|table| table.owner).collect();
     owners.dedup();
-    match any_open {
-        true => Owners::Open(owners),
-        false => Owners::Locked(owners),
+    if any_open {
+        Owners::Open(owners)
+    } else {
+        Owners::Locked(owners)
     }
 }
 

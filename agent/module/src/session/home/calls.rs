@@ -95,9 +95,10 @@ pub unsafe extern "C-unwind" fn renew_home(call: Call) -> pg_sys::Datum {
     let caller = unsafe { pg_getarg::<Uuid>(call.as_ptr(), 1) };
     let mut shared = SHARED.exclusive();
     let (lease, now) = (&mut shared.lease, boot_time_ms());
-    let phase = match lease.term() == term {
-        true => lease.phase(now),
-        false => Phase::Closed,
+    let phase = if lease.term() == term {
+        lease.phase(now)
+    } else {
+        Phase::Closed
     };
     let is_live = phase != Phase::Closed;
     let before = ANSWERED.replace(is_live.then_some((term, now)));

@@ -55,9 +55,10 @@ impl Lease {
     }
 
     pub fn phase(&self, now: u64) -> Phase {
-        match now < self.deadline {
-            true => self.phase,
-            false => Phase::Closed,
+        if now < self.deadline {
+            self.phase
+        } else {
+            Phase::Closed
         }
     }
 

@@ -374,9 +374,10 @@ fn show_read_only(value: bool) -> *const c_char {
         IS_FENCED.get() == Some(true)
             && SHARED.share().lease.writable_term(boot_time_ms()).is_none()
     };
-    match value || is_refused() {
-        true => c"on".as_ptr(),
-        false => c"off".as_ptr(),
+    if value || is_refused() {
+        c"on".as_ptr()
+    } else {
+        c"off".as_ptr()
     }
 }
 

@@ -75,9 +75,10 @@ fn apply_decided(
     let Some((target, tombstone)) = change.removed.as_ref().filter(|_| applied) else {
         return Ok(());
     };
-    let how = match tombstone.left {
-        true => "has left",
-        false => "was removed",
+    let how = if tombstone.left {
+        "has left"
+    } else {
+        "was removed"
     };
     node.record_event(
         EventKind::NodeRemoved,
@@ -195,9 +196,10 @@ fn still_answers_text(name: &str) -> String {
 }
 
 fn no_majority_text(too_few: &TooFew) -> String {
-    let later = match too_few.open {
-        true => ". It is done as soon as most members answer",
-        false => "",
+    let later = if too_few.open {
+        ". It is done as soon as most members answer"
+    } else {
+        ""
     };
     format!(
         "only {} of {} members agree: if the others are only cut off, they would go on without this side. \

@@ -173,9 +173,10 @@ impl HomeLeaseHost for LeaseHost<'_> {
     }
 
     fn readiness(&self) -> Readiness {
-        match self.node.failover.draining().is_some() {
-            true => Readiness::Retiring,
-            false => self.node.home_lease.readiness(),
+        if self.node.failover.draining().is_some() {
+            Readiness::Retiring
+        } else {
+            self.node.home_lease.readiness()
         }
     }
 

@@ -118,9 +118,10 @@ pub async fn answer_request(
 fn stage_as_source(node: &JoinContext, roster: &Roster) -> Stage {
     let lifecycle = node.cluster.lifecycle();
     let has_founded = roster.decree.founder_holds_data && roster.decree.founder == node.id();
-    match has_founded && lifecycle.stage == Stage::Ready && lifecycle.ordinal.is_none() {
-        true => Stage::Founding,
-        false => lifecycle.stage,
+    if has_founded && lifecycle.stage == Stage::Ready && lifecycle.ordinal.is_none() {
+        Stage::Founding
+    } else {
+        lifecycle.stage
     }
 }
 

@@ -18,9 +18,10 @@ pub async fn explain_and_repair(
     if repair_mode == RepairMode::Off || report.different.is_empty() {
         return;
     }
-    let treated = match participants.silent().is_empty() {
-        true => treat_keys(participants, report, repair_mode).await,
-        false => Err(ComparisonFailure(left_out.join("; "))),
+    let treated = if participants.silent().is_empty() {
+        treat_keys(participants, report, repair_mode).await
+    } else {
+        Err(ComparisonFailure(left_out.join("; ")))
     };
     if let Err(failure) = treated {
         let text = format!("rows differ and can't be repaired now: {failure}");

@@ -35,9 +35,10 @@ impl<'a> MemberRows<'a> {
         for row in states.iter_mut().filter_map(|one| one.row.as_mut()) {
             row.stamp = row.stamp.filter(|stamp| !self.0.is_absent(stamp.author));
         }
-        match states.len() == keys.len() {
-            true => Ok((at, states)),
-            false => Err(self.0.unexpected_answer(of)),
+        if states.len() == keys.len() {
+            Ok((at, states))
+        } else {
+            Err(self.0.unexpected_answer(of))
         }
     }
 
@@ -51,15 +52,16 @@ impl<'a> MemberRows<'a> {
             self.0
                 .compare(of, table, TableCompareRequest::Digest(empty.clone()))
         });
-        match try_join_all(calls)
+        if try_join_all(calls)
             .await?
             .windows(2)
             .all(|pair| pair[0] == pair[1])
         {
-            true => Ok(()),
-            false => Err(ComparisonFailure(
+            Ok(())
+        } else {
+            Err(ComparisonFailure(
                 "it has other columns, or another key, on some nodes".to_owned(),
-            )),
+            ))
         }
     }
 }
@@ -108,9 +110,10 @@ impl Rows for MemberRows<'_> {
         let CheckAnswer::Values(values) = answer else {
             return Err(self.0.unexpected_answer(of));
         };
-        match values.len() == versions.len() {
-            true => Ok(values),
-            false => Err(self.0.unexpected_answer(of)),
+        if values.len() == versions.len() {
+            Ok(values)
+        } else {
+            Err(self.0.unexpected_answer(of))
         }
     }
 
@@ -159,9 +162,10 @@ impl Rows for MemberRows<'_> {
         let CheckAnswer::Repaired(done) = answer else {
             return Err(self.0.unexpected_answer(of));
         };
-        match done.len() == repairs.len() {
-            true => Ok(done),
-            false => Err(self.0.unexpected_answer(of)),
+        if done.len() == repairs.len() {
+            Ok(done)
+        } else {
+            Err(self.0.unexpected_answer(of))
         }
     }
 }

@@ -80,9 +80,10 @@ pub async fn answer_request(
 ) -> anyhow::Result<CheckAnswer> {
     let sql = &node.postgres;
     // Repairs run one at a time, and may wait for a member.
-    let _slot = match matches!(request, RowCheckRequest::Repair(_)) {
-        true => None,
-        false => node.rows.reading_slot().await,
+    let _slot = if matches!(request, RowCheckRequest::Repair(_)) {
+        None
+    } else {
+        node.rows.reading_slot().await
     };
     // A repair would spread its rows.
     if node.settings.writes.mode == WriteMode::Home && sql.rows.is_withdrawing().await? {
@@ -312,9 +313,10 @@ async fn check_queue(
     let queued = comparable_now(node, queued).await?;
     let (tables, rows): (Vec<QueuedRow>, Vec<QueuedRow>) =
         queued.into_iter().partition(QueuedRow::is_whole);
-    let left = match rows.is_empty() {
-        true => Remaining::AwaitingOperator,
-        false => check_round(node, participants, rows, state).await?,
+    let left = if rows.is_empty() {
+        Remaining::AwaitingOperator
+    } else {
+        check_round(node, participants, rows, state).await?
     };
     if left != Remaining::Open && !tables.is_empty() {
         whole_tables::compare_queued(participants, tables).await?;
@@ -399,9 +401,10 @@ fn is_any_edge_down(node: &AgentState) -> bool {
 /// Takes rows out of the queue that are equal on all nodes of the circle.
 async fn dequeue_equal(participants: &Participants<'_>, equal: &[QueuedRow]) -> anyhow::Result<()> {
     let postgres = &participants.node().postgres;
-    match participants.silent().is_empty() {
-        true => postgres.rows.settle_queued_keys(equal).await?,
-        false => postgres.rows.park_keys(equal).await?,
+    if participants.silent().is_empty() {
+        postgres.rows.settle_queued_keys(equal).await?
+    } else {
+        postgres.rows.park_keys(equal).await?
     }
     Ok(())
 }

@@ -33,11 +33,12 @@ pub(super) async fn comparable_now(
                     Some(tables) => tables,
                     None => node.postgres.rows.replicated_keys().await?,
                 };
-                match tables.contains_key(&one.table)
+                if tables.contains_key(&one.table)
                     && !report.tables.insert_only.contains(&one.table)
                 {
-                    true => later.push(one),
-                    false => never.push(one),
+                    later.push(one)
+                } else {
+                    never.push(one)
                 }
                 newest = Some(tables);
             }
@@ -152,9 +153,10 @@ pub async fn queue_differing(
     table: &QueuedRow,
     keys: Vec<Key>,
 ) -> Result<(), SqlError> {
-    let by = match table.lost {
-        true => QueueReason::Lost,
-        false => QueueReason::Verify,
+    let by = if table.lost {
+        QueueReason::Lost
+    } else {
+        QueueReason::Verify
     };
     let rows: Vec<QueuedKey> = keys.iter().map(|key| table.row_of_it(key, by)).collect();
     if !rows.is_empty() {

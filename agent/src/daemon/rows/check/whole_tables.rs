@@ -55,8 +55,9 @@ async fn compare_one(participants: &Participants<'_>, one: &QueuedRow) -> anyhow
     };
     let different = verdict.different.into_iter().map(|row| row.key);
     queue_differing(node, one, different.chain(verdict.undecided).collect()).await?;
-    match verdict.cut_short {
-        true => Ok(node.postgres.rows.postpone_keys(alone).await?),
-        false => dequeue_equal(participants, alone).await,
+    if verdict.cut_short {
+        Ok(node.postgres.rows.postpone_keys(alone).await?)
+    } else {
+        dequeue_equal(participants, alone).await
     }
 }

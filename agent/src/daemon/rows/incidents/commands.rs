@@ -101,9 +101,10 @@ fn incident_summary(incident: &Incident) -> String {
         }
         unknown => unknown.to_owned(),
     };
-    match incident.key.is_empty() {
-        true => format!("{id}  {table} {what}"),
-        false => format!("{id}  {table} ({key}) {what}"),
+    if incident.key.is_empty() {
+        format!("{id}  {table} {what}")
+    } else {
+        format!("{id}  {table} ({key}) {what}")
     }
 }
 
@@ -147,9 +148,10 @@ async fn list_incidents(node: &RowsContext) -> anyhow::Result<ActOutcome> {
             "These are the oldest. All of them: select * from pgaa.open_incidents()".to_owned(),
         );
     }
-    lines.push(match open.is_empty() {
-        true => "no incident waits for a decision".to_owned(),
-        false => "For the rows and the choices: pgaa-agent conflict show INCIDENT".to_owned(),
+    lines.push(if open.is_empty() {
+        "no incident waits for a decision".to_owned()
+    } else {
+        "For the rows and the choices: pgaa-agent conflict show INCIDENT".to_owned()
     });
     Ok(ActOutcome::done(lines.join("\n")).with_json(json!({ "incidents": open, "groups": all })))
 }
@@ -177,14 +179,13 @@ fn describe_change(change: &WithdrawnChange) -> String {
 }
 
 async fn show_incident(node: &RowsContext, incident: &Incident) -> anyhow::Result<ActOutcome> {
-    let row = match incident.key.is_empty() {
-        true => None,
-        false => {
-            node.postgres
-                .rows
-                .current_row(&incident.table, &incident.key)
-                .await?
-        }
+    let row = if incident.key.is_empty() {
+        None
+    } else {
+        node.postgres
+            .rows
+            .current_row(&incident.table, &incident.key)
+            .await?
     };
     let other = other_row(node, incident).await?;
     let (id, mut lines) = (incident.id, vec![incident_summary(incident)]);

@@ -27,11 +27,12 @@ pub(super) fn group_summary(group: &IncidentCount) -> String {
     } else {
         "accept"
     };
-    let table_argument = match table
+    let table_argument = if table
         .contains(|letter: char| !letter.is_ascii_alphanumeric() && !"._".contains(letter))
     {
-        true => format!("'{}'", table.replace('\'', r"'\''")),
-        false => table.clone(),
+        format!("'{}'", table.replace('\'', r"'\''"))
+    } else {
+        table.clone()
     };
     format!(
         "{count} incidents of the kind {kind} in {table}, such as {example}. \

@@ -33,9 +33,10 @@ pub async fn run(node: Arc<RowsContext>) {
     let close_orphans = || async {
         let is_due =
             node.rows.view().incidents.orphan > 0 && members_without_support(&node).is_empty();
-        match is_due {
-            true => orphans::close_corrected(&node).await,
-            false => Ok(()),
+        if is_due {
+            orphans::close_corrected(&node).await
+        } else {
+            Ok(())
         }
     };
     tokio::join!(

@@ -37,9 +37,10 @@ struct LastComparison {
 
 impl LastComparison {
     fn pause_for(&self, table: &UnverifiedTable) -> Duration {
-        match self.queued_at == table.queued_at && self.failure.is_none() {
-            true => REST_MIN.max(REST_FACTOR * self.took),
-            false => self.took,
+        if self.queued_at == table.queued_at && self.failure.is_none() {
+            REST_MIN.max(REST_FACTOR * self.took)
+        } else {
+            self.took
         }
     }
 }

@@ -67,9 +67,12 @@ impl<'a> List<'a> {
             .parameters
             .iter()
             .filter(|(name, _)| !is_written(name));
-        let value = |name: &String, value: &String| match name.ends_with("_preload_libraries") {
-            true => self.foreign_list(name, ""),
-            false => value.clone(),
+        let value = |name: &String, value: &String| {
+            if name.ends_with("_preload_libraries") {
+                self.foreign_list(name, "")
+            } else {
+                value.clone()
+            }
         };
         self.needed.parameters = rest
             .map(|(name, it)| (name.clone(), value(name, it)))
@@ -114,9 +117,10 @@ impl<'a> List<'a> {
     /// A list that has to have `element`; the operator's elements stay, in their order.
     fn with_element(&mut self, name: &'static str, default: &str, element: &str, reason: &str) {
         let theirs = self.foreign_list(name, default);
-        let value = match Rule::Includes(element.to_owned()).holds(&theirs) {
-            true => theirs,
-            false => with_library(&theirs, element),
+        let value = if Rule::Includes(element.to_owned()).holds(&theirs) {
+            theirs
+        } else {
+            with_library(&theirs, element)
         };
         self.add(
             name,
@@ -556,12 +560,13 @@ fn with_library(list: &str, library: &str) -> String {
         return list.to_owned();
     }
     let comma = if list.is_empty() { "" } else { ", " };
-    match library
+    if library
         .chars()
         .all(|c| c.is_ascii_alphanumeric() || c == '_')
     {
-        true => format!("{list}{comma}{library}"),
-        false => format!("{list}{comma}\"{}\"", library.replace('"', "\"\"")),
+        format!("{list}{comma}{library}")
+    } else {
+        format!("{list}{comma}\"{}\"", library.replace('"', "\"\""))
     }
 }
 
