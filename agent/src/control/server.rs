@@ -327,7 +327,7 @@ impl EventFeed {
         }
     }
 
-    fn is_old(&mut self, event: &Event) -> bool {
+    fn skip_if_sent(&mut self, event: &Event) -> bool {
         let found = self.last.iter().position(|old| old == event);
         found.and_then(|index| self.last.remove(index)).is_some()
     }
@@ -344,7 +344,7 @@ async fn next_event(mut feed: EventFeed) -> Step<wire::Document, EventFeed> {
             _ = feed.down.wait_for(|down| *down) => return None,
         };
         match received {
-            Ok(event) if feed.is_old(&event) => {}
+            Ok(event) if feed.skip_if_sent(&event) => {}
             Ok(event) => return Some((to_document(&event), feed)),
             Err(broadcast::error::RecvError::Lagged(missed)) => {
                 let text = format!(

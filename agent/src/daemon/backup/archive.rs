@@ -109,7 +109,7 @@ impl BackupKeeper {
             .open_segment
             .as_ref()
             .is_some_and(|(_, due)| now >= *due)
-            || self.is_window_due(now)
+            || self.poll_window_timer(now)
         {
             match self.node.postgres.archive.end_segment().await {
                 Ok((at, segment)) => self.marks.note_commit(at, segment),
@@ -119,7 +119,7 @@ impl BackupKeeper {
     }
 
     /// A backup's window opens with the first commit that is archived after it.
-    fn is_window_due(&mut self, now: Mono) -> bool {
+    fn poll_window_timer(&mut self, now: Mono) -> bool {
         self.pace.window_due.take_if(|due| now >= *due).is_some()
     }
 
