@@ -1,7 +1,7 @@
 //! docs/reference.md: written from the program itself, so that it is never older.
 
 use super::help::grouped_command;
-use crate::config::default_words;
+use crate::config::describe_default;
 use crate::config::keys::{KEYS, KeyKind};
 use crate::events::EventKind;
 use crate::renamed::RENAMED;
@@ -153,7 +153,7 @@ fn write_settings(text: &mut String) {
             "- `{}` ({values}): {} {}",
             key.name,
             key.doc,
-            default_words(key)
+            describe_default(key)
         );
     }
 }

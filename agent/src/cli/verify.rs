@@ -21,14 +21,14 @@ pub async fn run_verify(
     loop {
         let next = tokio::select! {
             next = client.next(&mut news) => next,
-            _ = tokio::signal::ctrl_c() => return Err(broken_off(Exit::Degraded, "interrupted")),
+            _ = tokio::signal::ctrl_c() => return Err(interrupted_failure(Exit::Degraded, "interrupted")),
         };
         let json = match next {
             Ok(Some(json)) => json,
-            Ok(None) => return Err(broken_off(Exit::Unreachable, "the agent stopped")),
+            Ok(None) => return Err(interrupted_failure(Exit::Unreachable, "the agent stopped")),
             Err(error) => {
                 let failure = CommandFailure::from(error);
-                return Err(broken_off(failure.exit, &failure.text));
+                return Err(interrupted_failure(failure.exit, &failure.text));
             }
         };
         let read = serde_json::from_str(&json);
@@ -57,7 +57,7 @@ pub async fn run_verify(
     }
 }
 
-fn broken_off(exit: Exit, why: &str) -> CommandFailure {
+fn interrupted_failure(exit: Exit, why: &str) -> CommandFailure {
     let text =
         format!("{why}; the comparison was interrupted. To resume it: pgaa-agent verify --resume");
     CommandFailure::new(exit, text)

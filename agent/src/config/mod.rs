@@ -19,7 +19,7 @@ pub use fragment::SettingValue;
 pub use problem::{ConfigError, ConfigProblem, SettingOrigin};
 pub use settings::*;
 #[cfg(test)]
-pub(crate) use show::default_words;
+pub(crate) use show::describe_default;
 pub use show::{man_section, sample_file, show_effective};
 pub use sources::{Merged, Sources};
 pub use validate::MachineFacts;

@@ -84,7 +84,7 @@ pub(super) fn to_toml(value: &SettingValue) -> String {
     }
 }
 
-pub(crate) fn default_words(key: &ConfigKey) -> String {
+pub(crate) fn describe_default(key: &ConfigKey) -> String {
     match key.default {
         Default::Required => "Must be set.".to_owned(),
         Default::Unset(otherwise) => format!("Default: {otherwise}."),
@@ -116,7 +116,7 @@ pub fn sample_file() -> String {
             let _ = writeln!(text, "\n[{of}]");
             section = of;
         }
-        for line in wrap_words(&format!("{} {}", key.doc, default_words(key)), 76) {
+        for line in wrap_words(&format!("{} {}", key.doc, describe_default(key)), 76) {
             let _ = writeln!(text, "# {line}");
         }
         // Without seeds nobody is found, so the sample sets them although a mesh of one needs none.
@@ -158,7 +158,7 @@ pub fn man_section() -> String {
          What pgaa\\-agent config set has given to all nodes overrides them all.\n",
     );
     for key in KEYS {
-        let doc = format!("{} {}", key.doc, default_words(key));
+        let doc = format!("{} {}", key.doc, describe_default(key));
         let _ = writeln!(
             text,
             ".TP\n\\fB{}\\fR ({})\n{}",

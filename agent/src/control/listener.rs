@@ -72,7 +72,7 @@ pub(super) fn bind_socket(path: &Path, access: SocketAccess) -> Result<UnixListe
     let listener = UnixListener::bind(&temporary).map_err(io_error("bind", &temporary))?;
     let mode = match access {
         SocketAccess::Full => 0o600,
-        SocketAccess::Read => give_to_readers(&temporary),
+        SocketAccess::Read => grant_to_readers(&temporary),
     };
     fs::set_permissions(&temporary, Permissions::from_mode(mode))
         .map_err(io_error("protect", &temporary))?;
@@ -103,7 +103,7 @@ fn refuse_if_alive(path: &Path) -> Result<(), SocketError> {
 
 /// Hands the socket to the group of readers, and returns the mode it shall have: without the
 /// group, or the right to give files to it, only the owner reads.
-fn give_to_readers(path: &Path) -> u32 {
+fn grant_to_readers(path: &Path) -> u32 {
     let group = Group::from_name(READERS_GROUP).ok().flatten();
     let Some(Group { gid, .. }) = group else {
         return 0o600;

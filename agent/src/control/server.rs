@@ -226,7 +226,7 @@ impl Control for Service {
         let news = news.map_err(|error| Status::failed_precondition(format!("{error:#}")))?;
         Ok(Response::new(Feed::new(
             (news, self.shutdown.clone()),
-            |state| Box::pin(next_news(state)),
+            |state| Box::pin(next_update(state)),
         )))
     }
 
@@ -282,7 +282,7 @@ impl Service {
 
 type NewsState = (mpsc::Receiver<ComparisonUpdate>, watch::Receiver<bool>);
 
-async fn next_news((mut news, mut down): NewsState) -> Step<wire::Document, NewsState> {
+async fn next_update((mut news, mut down): NewsState) -> Step<wire::Document, NewsState> {
     let reported = tokio::select! {
         reported = news.recv() => reported?,
         _ = down.wait_for(|down| *down) => return None,

@@ -138,7 +138,7 @@ impl Agent {
             node.config.busy.lock().await
         };
         let (ended, busy) = tokio::select! {
-            () = stop_rings(process.stop.clone()) => (None, None),
+            () = await_stop(process.stop.clone()) => (None, None),
             busy = restart => (None, Some(busy)),
             ended = self.tasks.join_next() => (ended, None),
         };
@@ -194,7 +194,7 @@ async fn spawn_tasks(
         Arc::clone(&node.credentials),
         Arc::new(api::pairing::PairingService(Arc::clone(node))),
         Arc::new(api::mesh::MeshService(Arc::clone(node))),
-        stop_rings(stopped.clone()),
+        await_stop(stopped.clone()),
     );
     tasks.spawn(async move { ("peers", served.await.map_err(Into::into)) });
     let (paths, stop) = (node.settings.paths.clone(), stopped.clone());
@@ -329,7 +329,10 @@ fn spawn_member_tasks(tasks: &mut Tasks, node: &DaemonContext) {
             task_with(agent, cluster::heartbeat::compact_table),
         ),
         ("clocks", task_with(&node.for_clock, clock::measure_peers)),
-        ("trust", task_with(for_cluster, certificates::keep_trust)),
+        (
+            "trust",
+            task_with(for_cluster, certificates::maintain_certificates),
+        ),
         ("keys", task_with(for_cluster, keys::run)),
         ("rotation", task_with(for_cluster, rotation::run)),
         (
@@ -386,7 +389,7 @@ fn runs_here(node: &DaemonContext, task: &str) -> bool {
     !node.settings.policy.is_witness || OF_A_WITNESS.contains(&task)
 }
 
-async fn stop_rings(mut stopped: watch::Receiver<bool>) {
+async fn await_stop(mut stopped: watch::Receiver<bool>) {
     // A sender that is gone means the same as one that says so.
     let _ = stopped.wait_for(|stop| *stop).await;
 }

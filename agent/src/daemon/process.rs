@@ -107,7 +107,7 @@ impl Process {
         if let Some(before) = before {
             let _ = timeout(
                 HAND_OVER_MAX,
-                status.wait_for(|report| probes::answers_alike(report, &before)),
+                status.wait_for(|report| probes::gives_same_answers(report, &before)),
             )
             .await;
         }

@@ -113,7 +113,7 @@ pub async fn run_add(directory: &Path, json: bool) -> Result<()> {
         demo.directory.directory().display()
     ));
     if let Err(error) = demo.launch(index, vec![held]).await {
-        return Err(demo.joined_not(index, error).await);
+        return Err(demo.clean_up_failed_join(index, error).await);
     }
     demo.print_summary(json)
 }
@@ -335,7 +335,7 @@ impl Demo {
     }
 
     /// The same for a node that was to be added: the others go on.
-    async fn joined_not(&mut self, index: usize, error: Error) -> Error {
+    async fn clean_up_failed_join(&mut self, index: usize, error: Error) -> Error {
         let name = self.state.nodes[index].name.clone();
         if !error.is::<Interrupted>() {
             self.print_logs(&error);

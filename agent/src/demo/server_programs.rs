@@ -15,7 +15,7 @@ const DEBIAN: &str = "/usr/lib/postgresql";
 pub fn find_bin_dir() -> Result<PathBuf> {
     match choose_newest(&installed_servers(Path::new(DEBIAN))) {
         Ok(bin_dir) => Ok(bin_dir),
-        Err(missing) => match beyond_debian() {
+        Err(missing) => match server_from_pg_config() {
             Some(bin_dir) => Ok(bin_dir),
             None => bail!("{missing}"),
         },
@@ -73,7 +73,7 @@ fn choose_newest(servers: &[InstalledServer]) -> Result<PathBuf, String> {
 }
 
 /// A server of another distribution, as `pg_config` in the search path tells.
-fn beyond_debian() -> Option<PathBuf> {
+fn server_from_pg_config() -> Option<PathBuf> {
     let call = |question: &str| {
         let output = Command::new("pg_config").arg(question).output().ok()?;
         Some(PathBuf::from(String::from_utf8(output.stdout).ok()?.trim()))

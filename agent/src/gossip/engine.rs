@@ -123,7 +123,7 @@ impl Engine {
             roster: BTreeMap::new(),
             connected: false,
             left: false,
-            look_at: now.plus(tuning::knock_period(network)),
+            look_at: now.plus(tuning::announce_period(network)),
             checked_at: now,
             backlog: 0,
             haste_at: None,
@@ -161,7 +161,7 @@ impl Engine {
         if self.left {
             return Ok(());
         }
-        self.forgive_stall(now);
+        self.compensate_stall(now);
         let mut result = Ok(());
         while let Some(timer) = self.timers.pop_due(now) {
             if let Err(error) = self.foca.handle_timer(timer, &mut self.runtime) {
@@ -177,7 +177,7 @@ impl Engine {
             self.drain_runtime(now);
         }
         if self.look_at <= now {
-            result = result.and(self.look_around(now));
+            result = result.and(self.announce_to_missing(now));
         }
         result
     }
@@ -324,7 +324,7 @@ impl Engine {
     /// Time in which this process did not run proves nothing about the others: without this, a
     /// suspicion raised before a pause would end in a Down before the refutation is read. A round
     /// of gossip may be late for another reason (see [`Engine::next_deadline`]).
-    fn forgive_stall(&mut self, now: Mono) {
+    fn compensate_stall(&mut self, now: Mono) {
         let late = self
             .timers
             .next_deadline_but_gossip()

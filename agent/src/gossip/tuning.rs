@@ -27,7 +27,7 @@ pub fn poll_period(network: NetworkProfile) -> Duration {
 
 /// How long to wait between announcements while nobody has answered.
 #[must_use]
-pub fn knock_period(network: NetworkProfile) -> Duration {
+pub fn announce_period(network: NetworkProfile) -> Duration {
     match network {
         NetworkProfile::Lan => Duration::from_millis(200),
         NetworkProfile::Wan => Duration::from_millis(600),
@@ -36,7 +36,7 @@ pub fn knock_period(network: NetworkProfile) -> Duration {
 
 /// How long news may wait for other news to go with.
 #[must_use]
-pub fn haste_period(network: NetworkProfile) -> Duration {
+pub fn early_gossip_delay(network: NetworkProfile) -> Duration {
     match network {
         NetworkProfile::Lan => Duration::from_millis(30),
         NetworkProfile::Wan => Duration::from_millis(100),

@@ -220,7 +220,7 @@ impl GossipLink<'_> {
         for _ in 0..BATCH_MAX {
             match received {
                 Ok((length, from)) => {
-                    self.take_in(buffer.get(..length).unwrap_or_default(), from);
+                    self.receive_frame(buffer.get(..length).unwrap_or_default(), from);
                     self.flush().await;
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
@@ -239,7 +239,7 @@ impl GossipLink<'_> {
         }
     }
 
-    fn take_in(&mut self, frame: &[u8], from: SocketAddr) {
+    fn receive_frame(&mut self, frame: &[u8], from: SocketAddr) {
         let now = self.clocks.mono();
         let opened = self.seals.opener.open(&self.keyring.borrow(), frame);
         let result = match opened {

@@ -53,7 +53,7 @@ impl Holder {
         matches!(self, Holder::Stranger(_))
     }
 
-    fn places_max(self) -> usize {
+    fn permits_max(self) -> usize {
         match self {
             Holder::Member(_) => MEMBER_MAX,
             Holder::Expected(_) => EXPECTED_MAX,
@@ -109,7 +109,7 @@ impl PermitTable {
             let holders = self.taken.iter().map(|permit| permit.holder);
             holders.filter(|holder| counts(*holder)).count()
         };
-        let full = count(&|other| other == holder) >= holder.places_max()
+        let full = count(&|other| other == holder) >= holder.permits_max()
             || holder.is_stranger() && count(&Holder::is_stranger) >= STRANGERS_MAX;
         if full {
             return None;

@@ -62,7 +62,7 @@ impl ConnectionInfo {
         let installed = credentials.current();
         let mut peer = self.peer.lock();
         if peer.0 != installed.serial && peer.1.is_ok() {
-            let judged = credentials.judge_client(&installed, self.certificate.as_ref());
+            let judged = credentials.verify_client(&installed, self.certificate.as_ref());
             *peer = (installed.serial, judged);
         }
         let proven = peer.1?;
@@ -218,7 +218,7 @@ impl Acceptor {
         let own = self.credentials.current();
         match timeout(
             HANDSHAKE_TIMEOUT,
-            self.shake_hands(&own, tcp, remote, permit),
+            self.accept_tls(&own, tcp, remote, permit),
         )
         .await
         {
@@ -239,7 +239,7 @@ impl Acceptor {
         }
     }
 
-    async fn shake_hands(
+    async fn accept_tls(
         &self,
         own: &Installed,
         tcp: TcpStream,
@@ -253,7 +253,7 @@ impl Acceptor {
             return Err(io::Error::other("the client does not speak HTTP/2"));
         }
         let certificate = tls.peer_certificates().and_then(<[_]>::first);
-        let peer = self.credentials.judge_client(own, certificate);
+        let peer = self.credentials.verify_client(own, certificate);
         let (permit, allowance) = match peer {
             Ok(proven) => {
                 let own_place = self.limiter.take(Holder::Member(proven.name.node));

@@ -551,7 +551,7 @@ async fn connect_to_node(
     let own = credentials.current();
     let connection = connect_tls(&own, address).await?;
     let unproven = |why| PeerError::Unproven { address, why };
-    let proven = credentials.judge_server(&own, &connection.certificate);
+    let proven = credentials.verify_server(&own, &connection.certificate);
     let proven = proven.map_err(unproven)?;
     if by == ProvenBy::Authority && proven.by == ProvenBy::KnownKey {
         return Err(unproven(Unproven::OtherAuthority));

@@ -117,7 +117,7 @@ fn select_history(meshes: &Meshes, source: &RestoreSource) -> anyhow::Result<Vec
 
 /// How to name one of these meshes.
 fn naming_hint<'a>(meshes: impl Iterator<Item = &'a MeshBackups>) -> String {
-    let listed: Vec<String> = meshes.map(mesh_in_words).collect();
+    let listed: Vec<String> = meshes.map(describe_mesh).collect();
     if listed.is_empty() {
         return "It holds no backup: check backup.path".to_owned();
     }
@@ -129,7 +129,7 @@ fn naming_hint<'a>(meshes: impl Iterator<Item = &'a MeshBackups>) -> String {
 
 /// A mesh's ID, the times of its backups, and its descent.
 #[must_use]
-pub fn mesh_in_words(mesh: &MeshBackups) -> String {
+pub fn describe_mesh(mesh: &MeshBackups) -> String {
     let time = |at: Option<Wall>| words::format_time(at.unwrap_or_default(), &TimeZone::system());
     let parent = mesh
         .label

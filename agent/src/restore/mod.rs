@@ -15,7 +15,7 @@ pub mod scratch;
 mod side;
 mod workers;
 
-pub use choice::{RestoreSource, mesh_in_words, own_mesh};
+pub use choice::{RestoreSource, describe_mesh, own_mesh};
 pub use copy::{RestoreRequest, in_words, program_of, restore_copy};
 pub use scratch::{RestorePurpose, Scratch};
 pub use side::RestoredInstance;
@@ -31,7 +31,7 @@ pub fn scratch_root(settings: &Settings) -> PathBuf {
 
 /// Stops and removes what commands that were killed have left below `above`. What can't be removed
 /// is tried again by the next one.
-pub async fn discard_left(settings: &Settings, above: &Path) {
+pub async fn discard_leftovers(settings: &Settings, above: &Path) {
     let (settings, above) = (settings.clone(), above.to_owned());
     // Removing a large database takes its time; the agent's loop must not stand still for it.
     let work = move || {

@@ -8,7 +8,7 @@
 
 use super::choice::RestoreSource;
 use super::copy::{RestoreRequest, program_of, restore_copy};
-use super::discard_left;
+use super::discard_leftovers;
 use super::scratch::RestorePurpose;
 use super::side::RestoredInstance;
 use crate::clock::Clocks;
@@ -76,7 +76,7 @@ pub async fn prove_backups(
     let attempt = loop {
         let before = own_backups(settings).await;
         let attempt = attempt_proof(settings, above, clocks, on_progress).await;
-        discard_left(settings, above).await;
+        discard_leftovers(settings, above).await;
         let after = own_backups(settings).await;
         let (Err(error), Ok((_, before)), Ok((_, after))) = (&attempt, before, after) else {
             break attempt;
@@ -106,7 +106,7 @@ async fn attempt_proof(
     clocks: Clocks,
     on_progress: &mut (dyn FnMut(&str) + Send),
 ) -> anyhow::Result<Proof> {
-    discard_left(settings, above).await;
+    discard_leftovers(settings, above).await;
     let live = Postgres::new(settings);
     let (stanza, backups) = own_backups(settings).await?;
     if backups.is_empty() {
@@ -189,7 +189,7 @@ async fn mark_live_state(
 ) -> anyhow::Result<LiveState> {
     let conninfo = live.replication.local_conninfo()?;
     let source = Source::new(settings, conninfo.clone(), conninfo);
-    let exported = timeout(SNAPSHOT_MAX, source.export_passing(SLOT)).await;
+    let exported = timeout(SNAPSHOT_MAX, source.export_temporary(SLOT)).await;
     let Ok(exported) = exported else {
         bail!(
             "no snapshot within {} s: a transaction has been open for that long; to find it: select * from \

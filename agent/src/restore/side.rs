@@ -273,7 +273,7 @@ impl RestoredInstance {
                 RecoveryProgress::NotYet(_) => looks = looks.wrapping_add(1),
             }
             if looks.is_multiple_of(EXIT_POLLS) && !self.is_running() {
-                bail!("{}", self.why_it_ended(&log));
+                bail!("{}", self.explain_exit(&log));
             }
             tokio::time::sleep(POLL_EVERY).await;
         };
@@ -294,7 +294,7 @@ impl RestoredInstance {
         self.scratch.path("data").join("postmaster.pid")
     }
 
-    fn why_it_ended(&self, log: &Path) -> String {
+    fn explain_exit(&self, log: &Path) -> String {
         let text = fs::read(log).unwrap_or_default();
         let text = String::from_utf8_lossy(&text);
         if text.contains(TOO_SHORT) {

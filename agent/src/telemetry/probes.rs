@@ -79,7 +79,7 @@ pub async fn run(
 
 /// Would load balancers get the same answers from both reports?
 #[must_use]
-pub fn answers_alike(one: &StatusReport, other: &StatusReport) -> bool {
+pub fn gives_same_answers(one: &StatusReport, other: &StatusReport) -> bool {
     let answers = |it: &StatusReport| {
         (
             unready_reason(it, Duration::ZERO, None).is_none(),

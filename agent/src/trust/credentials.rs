@@ -174,29 +174,29 @@ impl Credentials {
     }
 
     /// Verifies a client's certificate, and returns its identity.
-    pub fn judge_client(
+    pub fn verify_client(
         &self,
         installed: &Installed,
         certificate: Option<&CertificateDer<'_>>,
     ) -> Result<Proven, Unproven> {
         let now = unix_time(self.clocks.wall());
         let proven = installed.verifier.client(certificate, now);
-        proven.or_else(|why| self.judge_key(certificate, why))
+        proven.or_else(|why| self.verify_by_key(certificate, why))
     }
 
     /// Verifies a server's certificate, and returns its identity.
-    pub fn judge_server(
+    pub fn verify_server(
         &self,
         installed: &Installed,
         certificate: &CertificateDer<'_>,
     ) -> Result<Proven, Unproven> {
         let now = unix_time(self.clocks.wall());
         let proven = installed.verifier.server(certificate, now);
-        proven.or_else(|why| self.judge_key(Some(certificate), why))
+        proven.or_else(|why| self.verify_by_key(Some(certificate), why))
     }
 
     /// A certificate of another CA may still be for a key that is known. How old it is doesn't matter.
-    fn judge_key(
+    fn verify_by_key(
         &self,
         certificate: Option<&CertificateDer<'_>>,
         why: Unproven,

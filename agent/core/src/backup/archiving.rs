@@ -65,7 +65,7 @@ impl ArchiverFacts {
 
     /// Does WAL wait, though it is let go? That takes no time, once the server does it.
     #[must_use]
-    pub fn let_go_in_vain(&self) -> bool {
+    pub fn is_discard_stalled(&self) -> bool {
         self.waiting > 0 && self.library.is_empty() && self.command == DISCARD_COMMAND
     }
 

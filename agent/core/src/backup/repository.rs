@@ -91,15 +91,15 @@ pub struct Gap {
     pub until: Wall,
 }
 
-/// Adds the nodes' announcements to a listing: newer WAL, and gaps that no backup records yet. `word_of` is what the
+/// Adds the nodes' announcements to a listing: newer WAL, and gaps that no backup records yet. `announcement_of` is what the
 /// node of a stanza last said.
 #[must_use]
 pub fn with_announcements(
     mut contents: Vec<StanzaContents>,
-    word_of: &dyn Fn(&Stanza) -> Option<BackupAnnouncement>,
+    announcement_of: &dyn Fn(&Stanza) -> Option<BackupAnnouncement>,
 ) -> Vec<StanzaContents> {
     for contents in &mut contents {
-        let Some(said) = word_of(&contents.stanza).and_then(|word| word.coverage()) else {
+        let Some(said) = announcement_of(&contents.stanza).and_then(|word| word.coverage()) else {
             continue;
         };
         // The record of a node that has failed may be older than what it has stored.

@@ -16,7 +16,7 @@ pub enum ConnectionRefusal {
 impl ConnectionRefusal {
     /// Should applications write elsewhere? Those that have filled one server would fill the next.
     #[must_use]
-    pub fn gives_way(self) -> bool {
+    pub fn needs_failover(self) -> bool {
         self != ConnectionRefusal::Full
     }
 

@@ -43,7 +43,7 @@ impl Founding {
                 }
                 Response::Released
             }
-            Request::Decree(decree) => match self.may_obey(from, decree) {
+            Request::Decree(decree) => match self.may_accept_decree(from, decree) {
                 Ok(()) => {
                     self.accept_decree(decree);
                     Response::Accepted
@@ -188,7 +188,7 @@ impl Founding {
     /// while obeying makes this node answer as a member, which stops every other candidate. So a
     /// node obeys whatever it has promised since (an operator may have released its promise),
     /// unless it already belongs to another cluster or rows have come into its tables.
-    fn may_obey(&self, from: NodeId, decree: &Decree) -> Result<(), String> {
+    fn may_accept_decree(&self, from: NodeId, decree: &Decree) -> Result<(), String> {
         if decree.founder != from || decree.cluster_name != self.me.cluster_name {
             return Err(
                 "the decree is not from its founder, or is for another cluster name".to_owned(),

@@ -82,7 +82,7 @@ pub enum ReleaseRefused {
 impl Founding {
     /// Founds a cluster of this node alone. `holder` is the candidate this node is promised to,
     /// as the operator typed it. The step must be taken like that of a tick.
-    pub fn found_only_me(
+    pub fn found_single_node(
         &mut self,
         now: Mono,
         holder: Option<NodeId>,

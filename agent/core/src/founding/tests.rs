@@ -452,17 +452,19 @@ fn only_me_is_refused_while_anyone_answers_or_holds_the_promise() {
         }
     };
     at(&mut it, START);
-    let early = it.found_only_me(START, None, &mut mint).unwrap_err();
+    let early = it.found_single_node(START, None, &mut mint).unwrap_err();
     assert!(matches!(early, OnlyMeRefused::TooEarly(_)), "{early}");
     let _ = it.answer_request(START, id(2), &ask(2, 1));
-    let answers = it.found_only_me(Mono(1_000), None, &mut mint).unwrap_err();
+    let answers = it
+        .found_single_node(Mono(1_000), None, &mut mint)
+        .unwrap_err();
     assert!(matches!(answers, OnlyMeRefused::Answers(_)), "{answers}");
     let later = Mono(60_000);
     at(&mut it, later);
-    let held = it.found_only_me(later, None, &mut mint).unwrap_err();
+    let held = it.found_single_node(later, None, &mut mint).unwrap_err();
     assert!(matches!(held, OnlyMeRefused::Promised { candidate, .. } if candidate == id(2)));
     assert!(
-        it.found_only_me(later, Some(id(2)), &mut mint)
+        it.found_single_node(later, Some(id(2)), &mut mint)
             .unwrap()
             .persist
     );

@@ -237,7 +237,9 @@ impl HeldLeases {
 
     /// Keeps the leases, and with them the slot, for the next attempt. The schema may change meanwhile.
     pub(super) async fn interrupt<H: JoinHost>(&self, host: &H) {
-        let _ = self.step_of_all(host, &MemberStep::AllowSchema).await;
+        let _ = self
+            .request_step_of_all(host, &MemberStep::AllowSchema)
+            .await;
     }
 
     /// Returns nothing when the member was removed, because this node takes its place.
@@ -336,7 +338,7 @@ impl HeldLeases {
     /// Without a lease nobody would drop it when this node never comes again; where it isn't done
     /// the lease runs out, and then the member does it by itself.
     pub(super) async fn give_up<H: JoinHost>(mut self, host: &H) {
-        let failed = self.step_of_all(host, &MemberStep::DropSlots).await;
+        let failed = self.request_step_of_all(host, &MemberStep::DropSlots).await;
         self.epochs.retain(|member, _| !failed.contains(member));
         self.release(host).await;
     }
@@ -344,12 +346,16 @@ impl HeldLeases {
     /// Takes back what members have committed, as long as not all have, and gives the leases back. What
     /// was made for this node stays: the next attempt goes on with it, and withdraws again if it fails.
     pub(super) async fn withdraw<H: JoinHost>(&self, host: &H) {
-        let _ = self.step_of_all(host, &MemberStep::Withdraw).await;
+        let _ = self.request_step_of_all(host, &MemberStep::Withdraw).await;
         self.release(host).await;
     }
 
     /// Asks every member once for a step. Returns those that have not done it.
-    async fn step_of_all<H: JoinHost>(&self, host: &H, step: &MemberStep) -> BTreeSet<NodeId> {
+    async fn request_step_of_all<H: JoinHost>(
+        &self,
+        host: &H,
+        step: &MemberStep,
+    ) -> BTreeSet<NodeId> {
         let mut failed = BTreeSet::new();
         for member in self.epochs.keys() {
             if self.try_step(host, *member, step.clone()).await.is_none() {

@@ -190,7 +190,7 @@ pub fn find_problems(
     for (member, facts) in members {
         check_headroom(&member.name, facts, &mut problems);
         if member.node == source.node {
-            copied_from(own, &member.name, facts, &mut problems);
+            check_source_compatible(own, &member.name, facts, &mut problems);
         }
     }
     for (name, free) in [
@@ -270,7 +270,7 @@ fn check_headroom(name: &str, facts: &ServerFacts, problems: &mut Vec<JoinProble
 }
 
 /// Checks what the source and the copy must have in common.
-fn copied_from(
+fn check_source_compatible(
     own: &ServerFacts,
     name: &str,
     theirs: &ServerFacts,

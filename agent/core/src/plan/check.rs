@@ -4,7 +4,7 @@
 use crate::cluster::lifecycle::Stage;
 use crate::observed::Fact;
 use crate::plan::action::Action;
-use crate::plan::{Inputs, Plan, resync_wanted, rolled_back, to_give_up};
+use crate::plan::{Inputs, Plan, resync_wanted, rolled_back, slot_to_drop};
 use thiserror::Error;
 
 /// The invariant that a plan violates.
@@ -69,7 +69,7 @@ fn check_one(action: &Action, inputs: &Inputs<'_>) -> Result<(), PlanViolation> 
             }
         }
         Action::GiveUpSlot { slot, .. } => {
-            let proven = to_give_up(inputs).is_some_and(|(held, _)| held.slot == *slot);
+            let proven = slot_to_drop(inputs).is_some_and(|(held, _)| held.slot == *slot);
             if !proven {
                 return Err(PlanViolation::GivesUpUnproven(action.to_string()));
             }

@@ -231,7 +231,7 @@ pub fn clock_findings(inputs: &Inputs<'_>) -> Vec<Finding> {
         clocks: &clocks,
         found: &found,
     };
-    findings.extend(odd.iter().filter_map(|node| view.odd_one(*node)));
+    findings.extend(odd.iter().filter_map(|node| view.outlier_findings(*node)));
     findings.extend(view.skew_findings(&odd));
     findings.extend(view.source_findings(&odd));
     findings
@@ -320,7 +320,7 @@ impl ComparedClocks<'_> {
     }
 
     /// The one whose clock a majority contradicts; and its own source, where that sees nothing.
-    fn odd_one(&self, node: NodeId) -> Option<Finding> {
+    fn outlier_findings(&self, node: NodeId) -> Option<Finding> {
         let clock = self.clocks.get(&node)?;
         let ahead = self.found.distance_us(clock);
         let effect = if ahead < 0 {
@@ -373,7 +373,7 @@ impl ComparedClocks<'_> {
                         self.possessive_name(**other),
                         format_span(least)
                     ),
-                    command: self.suspect_command(**one, **other),
+                    command: self.remedy_for_pair(**one, **other),
                 });
             }
         }
@@ -382,7 +382,7 @@ impl ComparedClocks<'_> {
     }
 
     /// The remedy for whichever of two clocks is unsynchronised, or else for this node's.
-    fn suspect_command(&self, one: NodeId, other: NodeId) -> String {
+    fn remedy_for_pair(&self, one: NodeId, other: NodeId) -> String {
         let vouched = |node| {
             self.reading(node)
                 .is_some_and(|r| r.verdict == ClockVerdict::Synchronized)

@@ -146,7 +146,7 @@ fn plan_existing_subscription(
         .or_else(relayed)
     {
         let reason = format!("{}: {reason}", record.name);
-        return spools::wind_down(view, plan, provider, (name, facts), reason);
+        return spools::disable_when_drained(view, plan, provider, (name, facts), reason);
     }
     if let Some(dsn) = view.inputs.dsns.get(&provider)
         && *dsn != facts.dsn

@@ -59,7 +59,7 @@ pub fn retained_wal(inputs: &Inputs<'_>) -> Vec<RetainedWal> {
 
 /// The slot that has to go now, and why, if one has to.
 #[must_use]
-pub fn to_give_up(inputs: &Inputs<'_>) -> Option<(RetainedWal, String)> {
+pub fn slot_to_drop(inputs: &Inputs<'_>) -> Option<(RetainedWal, String)> {
     let Fact::Known(disk) = &inputs.observed.wal_disk else {
         return None;
     };
@@ -116,7 +116,7 @@ pub(super) fn report_full_disk(inputs: &Inputs<'_>, plan: &mut Plan) {
 /// Plans what the guard has to do, and says what it sees.
 pub(super) fn plan_wal_guard(view: &View<'_>, plan: &mut Plan) {
     let inputs = view.inputs;
-    give_up(inputs, plan);
+    plan_slot_drop(inputs, plan);
     plan_backstop(view, plan);
     if !inputs.lifecycle.stage.took_writes() {
         return;
@@ -136,7 +136,7 @@ pub(super) fn plan_wal_guard(view: &View<'_>, plan: &mut Plan) {
     }
 }
 
-fn give_up(inputs: &Inputs<'_>, plan: &mut Plan) {
+fn plan_slot_drop(inputs: &Inputs<'_>, plan: &mut Plan) {
     let memory = inputs.memory;
     if let Some(at) = memory.gave_up {
         // Only a checkpoint removes what the slot held back, and shows what is free then.
@@ -149,7 +149,7 @@ fn give_up(inputs: &Inputs<'_>, plan: &mut Plan) {
             return;
         }
     }
-    if let Some((held, reason)) = to_give_up(inputs) {
+    if let Some((held, reason)) = slot_to_drop(inputs) {
         plan.actions.push(Action::GiveUpSlot {
             slot: held.slot,
             subscriber: held.subscriber,

@@ -29,7 +29,7 @@ pub mod upgrade;
 mod witness;
 
 pub use edges::{awaits_joiner, desired_providers, edge_reports, recorded_edges};
-pub use guard::{RetainedWal, retained_wal, to_give_up};
+pub use guard::{RetainedWal, retained_wal, slot_to_drop};
 pub use history::rolled_back;
 pub use late::{late_edges, suspended_members, unaware_of};
 pub use readiness::{slots_for, state_of};
@@ -283,7 +283,7 @@ fn tables_into_set(view: &View<'_>, plan: &mut Plan) {
         .unreplicated
         .clone_from(&view.postgres.unreplicated);
     plan.findings.extend(verdict.findings);
-    let triggers = tables::judge_triggers(&view.postgres.replica_triggers);
+    let triggers = tables::add_trigger_findings(&view.postgres.replica_triggers);
     plan.findings.extend(triggers);
     plan.findings
         .extend(crate::plan::upgrade::upgrade_finding(view.inputs));

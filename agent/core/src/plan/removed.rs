@@ -39,7 +39,7 @@ pub(super) fn forget_removed(view: &View<'_>, plan: &mut Plan) {
                 CleanupDuty::Compare => Some(tombstone.name.to_string()),
                 CleanupDuty::Equalise(members) => {
                     let reason = format!("{} was removed", tombstone.name);
-                    spools::wind_down(view, plan, *node, (subscription, facts), reason);
+                    spools::disable_when_drained(view, plan, *node, (subscription, facts), reason);
                     report_wait(view, plan, tombstone, &members);
                     continue;
                 }

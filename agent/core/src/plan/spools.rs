@@ -33,7 +33,7 @@ pub(super) fn is_closed(view: &View<'_>, provider: NodeId, facts: &SubscriptionF
 }
 
 /// Disables a subscription once its spool is drained.
-pub(super) fn wind_down(
+pub(super) fn disable_when_drained(
     view: &View<'_>,
     plan: &mut Plan,
     provider: NodeId,

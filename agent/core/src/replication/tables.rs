@@ -60,7 +60,7 @@ pub fn plan_tables(
         if !table.replicable {
             continue;
         }
-        judge_keys(table, &mut verdict.findings);
+        add_key_findings(table, &mut verdict.findings);
         if table.replicated {
             if table.primary_key {
                 verdict.report.replicated.push(table.name.clone())
@@ -232,7 +232,7 @@ fn divergence_finding(waiting: &TableWaiting) -> Finding {
 /// Triggers whose own writes may differ between nodes. Many of them write nothing (they notify, say),
 /// so this is a remark.
 #[must_use]
-pub fn judge_triggers(triggers: &[ReplicaTrigger]) -> Option<Finding> {
+pub fn add_trigger_findings(triggers: &[ReplicaTrigger]) -> Option<Finding> {
     const NAMED_MAX: usize = 3;
     let first = triggers.first()?;
     let names: Vec<String> = triggers.iter().map(|one| one.name.clone()).collect();
@@ -249,7 +249,7 @@ pub fn judge_triggers(triggers: &[ReplicaTrigger]) -> Option<Finding> {
     })
 }
 
-fn judge_keys(table: &TableFacts, findings: &mut Vec<Finding>) {
+fn add_key_findings(table: &TableFacts, findings: &mut Vec<Finding>) {
     for sequence in &table.plain_sequences {
         let column = format!("{}.{}", table.name, sequence.column);
         findings.push(match sequence.left {
@@ -410,13 +410,13 @@ mod tests {
 
     #[test]
     fn triggers_that_fire_for_replicated_rows_are_named() {
-        assert_eq!(judge_triggers(&[]), None);
+        assert_eq!(add_trigger_findings(&[]), None);
         let trigger = |n: u8| ReplicaTrigger {
             name: format!("t{n} ON public.a"),
             command: format!("ALTER TABLE public.a ENABLE TRIGGER t{n}"),
         };
         let triggers: Vec<ReplicaTrigger> = (1..=5).map(trigger).collect();
-        let finding = judge_triggers(&triggers).unwrap();
+        let finding = add_trigger_findings(&triggers).unwrap();
         assert_eq!(finding.severity, Health::Ok);
         assert!(
             finding.text.contains("t3 ON public.a and 2 more"),

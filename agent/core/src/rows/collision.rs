@@ -279,14 +279,16 @@ pub(super) async fn resolve_collision<H: Rows>(
         }
     };
     let loser = if own_wins { &conflicting } else { &own };
-    Ok(match give_way(host, table, loser, &victory).await? {
-        RepairOutcome::Done => Resolution::Resolved {
-            loser: loser.key.clone(),
-            winner: victory.row.key.clone(),
+    Ok(
+        match undo_or_remove_loser(host, table, loser, &victory).await? {
+            RepairOutcome::Done => Resolution::Resolved {
+                loser: loser.key.clone(),
+                winner: victory.row.key.clone(),
+            },
+            RepairOutcome::Refused(why) => Resolution::Refused(why),
+            RepairOutcome::Raced | RepairOutcome::Blocked(_) => Resolution::Open,
         },
-        RepairOutcome::Refused(why) => Resolution::Refused(why),
-        RepairOutcome::Raced | RepairOutcome::Blocked(_) => Resolution::Open,
-    })
+    )
 }
 
 /// Reads a row whose repairs are blocked, and the conflicting row. Also returns the repair to go by: if possible on a
@@ -339,7 +341,7 @@ async fn read_pair<'a, H: Rows>(
 }
 
 /// Undoes the loser's update on all nodes, or else removes the row. The node with the best copy goes first, and records it.
-async fn give_way<H: Rows>(
+async fn undo_or_remove_loser<H: Rows>(
     host: &H,
     table: &str,
     loser: &ObservedRow,

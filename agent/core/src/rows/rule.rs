@@ -75,7 +75,7 @@ impl fmt::Display for Reason {
 /// It holds only when everything that was committed before has arrived everywhere.
 #[must_use]
 pub fn resolve_row(nodes: &[NodeId], states: &[RowState]) -> RowResolution {
-    match judge_versions(nodes, states) {
+    match resolve_by_versions(nodes, states) {
         RowResolution::Stays(index, reason) if reason != Reason::Majority => {
             RowResolution::Stays(best_copy(nodes, states, index), reason)
         }
@@ -121,7 +121,7 @@ fn best_copy(nodes: &[NodeId], states: &[RowState], index: usize) -> usize {
     copies.max().map_or(index, |(_, index)| index)
 }
 
-fn judge_versions(nodes: &[NodeId], states: &[RowState]) -> RowResolution {
+fn resolve_by_versions(nodes: &[NodeId], states: &[RowState]) -> RowResolution {
     let hashes = states.iter().map(|one| one.row.map(|row| row.hash));
     let hashes: Vec<_> = hashes.collect();
     let equal = hashes.windows(2).all(|pair| pair[0] == pair[1]);

@@ -96,7 +96,7 @@ const BUSY_RESTS: f64 = 19.0;
 /// spare, and nineteen times that, so that it takes a twentieth of the time, where somebody always
 /// waits for one. `waiting` is the share of the time in which somebody does, 0 to 1.
 #[must_use]
-pub fn rest_after(worked: Duration, waiting: f64) -> Duration {
+pub fn throttle_pause(worked: Duration, waiting: f64) -> Duration {
     let times = 1.0 + (BUSY_RESTS - 1.0) * waiting.clamp(0.0, 1.0);
     worked.min(REST_MAX).mul_f64(times).min(REST_MAX)
 }

@@ -2,7 +2,7 @@
 
 use super::{
     ComparisonFailure, ComparisonProgress, Difference, Digest, Key, REST_MAX, Range, RowHash,
-    TableOutcome, Tables, by_ranges, rest_after,
+    TableOutcome, Tables, by_ranges, throttle_pause,
 };
 use crate::ids::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -191,7 +191,10 @@ impl Tables for Model {
     }
 }
 
-fn go_on(model: &Model, done: &mut ComparisonProgress) -> Result<TableOutcome, ComparisonFailure> {
+fn resumed(
+    model: &Model,
+    done: &mut ComparisonProgress,
+) -> Result<TableOutcome, ComparisonFailure> {
     let mut work = pin!(by_ranges(model, "public.t", 4_000, done));
     match work.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(verdict) => verdict,
@@ -200,16 +203,16 @@ fn go_on(model: &Model, done: &mut ComparisonProgress) -> Result<TableOutcome, C
 }
 
 fn run(model: &Model) -> TableOutcome {
-    go_on(model, &mut ComparisonProgress::default()).unwrap()
+    resumed(model, &mut ComparisonProgress::default()).unwrap()
 }
 
 #[test]
 fn a_busy_machine_is_given_most_of_the_time() {
     let took = Duration::from_millis(20);
-    assert_eq!(rest_after(took, 0.0), took);
-    assert_eq!(rest_after(took, 1.0), took * 19);
-    assert_eq!(rest_after(took, f64::NAN.max(2.0)), took * 19);
-    assert_eq!(rest_after(Duration::from_secs(60), 0.5), REST_MAX);
+    assert_eq!(throttle_pause(took, 0.0), took);
+    assert_eq!(throttle_pause(took, 1.0), took * 19);
+    assert_eq!(throttle_pause(took, f64::NAN.max(2.0)), took * 19);
+    assert_eq!(throttle_pause(Duration::from_secs(60), 0.5), REST_MAX);
 }
 
 #[test]
@@ -284,7 +287,7 @@ fn a_comparison_that_was_broken_off_goes_on_where_it_was() {
         }
         *model.reachable.lock().unwrap() = Some(broken_after);
         let mut done = ComparisonProgress::default();
-        let failed = go_on(&model, &mut done);
+        let failed = resumed(&model, &mut done);
         assert_eq!(
             failed,
             Err(ComparisonFailure("a cable is pulled".to_owned()))
@@ -300,7 +303,7 @@ fn a_comparison_that_was_broken_off_goes_on_where_it_was() {
         let mut done: ComparisonProgress = serde_json::from_str(&kept).unwrap();
         *model.reachable.lock().unwrap() = None;
         *model.lowest.lock().unwrap() = None;
-        let verdict = go_on(&model, &mut done).unwrap();
+        let verdict = resumed(&model, &mut done).unwrap();
         let found: Vec<Key> = verdict.different.into_iter().map(|d| d.key).collect();
         assert_eq!(found, spoilt.map(key), "broken after {broken_after}");
         assert_eq!(verdict.rows, 17_500);
@@ -319,7 +322,7 @@ fn one_that_has_hashed_everything_only_looks_at_its_suspects_again() {
     *model.lowest.lock().unwrap() = None;
     // Repaired since: found in the earlier part, and no difference any more.
     model.spoil(1, key(8_999), Some([8_999, 7]));
-    let verdict = go_on(&model, &mut done).unwrap();
+    let verdict = resumed(&model, &mut done).unwrap();
     assert_eq!((verdict.rows, verdict.different.len()), (9_000, 0));
     assert_eq!(
         *model.lowest.lock().unwrap(),

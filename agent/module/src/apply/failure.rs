@@ -221,7 +221,7 @@ pub fn note_message(error: &pg_sys::ErrorData) {
     }
 }
 
-/// As the agent's `Failure`.
+/// As the agent's `WorkerFailure`.
 fn describe_error(
     error: &pg_sys::ErrorData,
     subscription: u32,

@@ -107,7 +107,7 @@ unsafe extern "C-unwind" fn evaluate_substitute(
     context: *mut pg_sys::ExprContext,
     is_null: *mut bool,
 ) -> Datum {
-    // SAFETY: `substitute` has made the expression, and the executor passes a row of its table.
+    // SAFETY: `substitute_generator` has made the expression, and the executor passes a row of its table.
     unsafe {
         let it = &*expression.cast::<Substitute>();
         let tuple = pg_sys::ExecFetchSlotHeapTuple((*context).ecxt_scantuple, false, null_mut());

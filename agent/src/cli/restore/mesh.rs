@@ -53,7 +53,7 @@ pub async fn restore_mesh(
 pub fn abandon_restore(settings: &Settings, yes: bool) -> Result<Exit, CommandFailure> {
     let restore = MeshRestore::to_abandon(settings)?;
     if !yes {
-        return preview_steps(restore.abandon_in_words().into_iter());
+        return preview_steps(restore.describe_abandon().into_iter());
     }
     restore.abandon()?;
     print_text(

@@ -23,7 +23,7 @@ use crate::postgres::instance::owner::Owner;
 use crate::restore::diff::{Sides, TableDifferences};
 use crate::restore::found::MeshRestoreRequest;
 use crate::restore::{
-    RestorePurpose, RestoreRequest, RestoreSource, RestoredInstance, Scratch, discard_left,
+    RestorePurpose, RestoreRequest, RestoreSource, RestoredInstance, Scratch, discard_leftovers,
     restore_copy, scratch_root,
 };
 use anyhow::{Context, anyhow};
@@ -280,7 +280,7 @@ async fn run_diff(
         Some(directory) => directory.clone(),
         None => scratch_root(settings),
     };
-    discard_left(settings, &above).await;
+    discard_leftovers(settings, &above).await;
     let request = RestoreRequest {
         directory: above.join(format!("diff-{}", std::process::id())),
         purpose: RestorePurpose::Passing,
@@ -295,7 +295,7 @@ async fn run_diff(
         _ = tokio::signal::ctrl_c() => Err(CommandFailure::new(Exit::Degraded, "interrupted")),
     };
     // The work has let go of it.
-    discard_left(settings, &above).await;
+    discard_leftovers(settings, &above).await;
     done
 }
 

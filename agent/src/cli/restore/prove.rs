@@ -22,7 +22,7 @@ pub async fn verify_backups(
     let proof = tokio::select! {
         proof = proof::prove_backups(settings, &above, &mut reported) => proof?,
         _ = tokio::signal::ctrl_c() => {
-            crate::restore::discard_left(settings, &above).await;
+            crate::restore::discard_leftovers(settings, &above).await;
             return Err(CommandFailure::new(Exit::Degraded, "interrupted"));
         }
     };

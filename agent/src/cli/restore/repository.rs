@@ -8,7 +8,7 @@ use crate::cli::session;
 use crate::cli::terminal::print_text;
 use crate::config::Settings;
 use crate::control::ActOutcome;
-use crate::restore::{mesh_in_words, own_mesh, program_of};
+use crate::restore::{describe_mesh, own_mesh, program_of};
 use anyhow::{Context, bail};
 use pgaa_core::backup::meshes::{MeshRelation, Meshes};
 
@@ -52,7 +52,7 @@ async fn remove_backups(settings: &Settings, name: &str, yes: bool) -> anyhow::R
     if meshes.own().and_then(|own| own.first_backup_at()).is_none() {
         bail!("this mesh has no backup of its own yet: wait for it with pgaa-agent backup status");
     }
-    let which = mesh_in_words(mesh);
+    let which = describe_mesh(mesh);
     if !yes {
         return Ok(format!(
             "This deletes all backups of the mesh {which}. Make sure that it no longer runs.\nNothing was done. Add --yes to do it.\n"

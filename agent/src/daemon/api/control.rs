@@ -199,7 +199,7 @@ async fn perform_act(node: &Arc<DaemonContext>, act: Act) -> anyhow::Result<ActO
             .await
             .map(|()| ActOutcome::done("")),
         Act::Drain => Ok(drain::before_stop(&node.for_failover).await),
-        Act::FoundOnlyMe { promise_holder } => found_only_me(node, promise_holder),
+        Act::FoundOnlyMe { promise_holder } => found_single_node(node, promise_holder),
         Act::PromiseShow => promise_show(node),
         Act::SkipTransaction {
             node: provider,
@@ -455,10 +455,10 @@ fn members_with_gaps(node: &AgentState) -> Vec<String> {
     names.unwrap_or_default()
 }
 
-fn found_only_me(node: &DaemonContext, holder: Option<NodeId>) -> anyhow::Result<ActOutcome> {
+fn found_single_node(node: &DaemonContext, holder: Option<NodeId>) -> anyhow::Result<ActOutcome> {
     let now = node.clocks.mono();
     let mut machine = node.for_cluster.formation.founding();
-    let step = machine.found_only_me(now, holder, &mut Uuid::new_v4)?;
+    let step = machine.found_single_node(now, holder, &mut Uuid::new_v4)?;
     if step.persist {
         node.store.set_founding(machine.durable())?;
         machine.note_saved();

@@ -125,7 +125,7 @@ impl BackupKeeper {
 
     /// Ends a hanging archive command after the switch to discarding. Otherwise WAL would accumulate beyond its limit.
     async fn end_hanging_command(&mut self, facts: &ArchiverFacts, now: Now) {
-        let Some(own) = self.own.as_ref().filter(|_| facts.let_go_in_vain()) else {
+        let Some(own) = self.own.as_ref().filter(|_| facts.is_discard_stalled()) else {
             self.ending_since = None;
             return;
         };
@@ -156,7 +156,7 @@ impl BackupKeeper {
     }
 
     /// Stores that moment periodically, so that it survives a restart of the agent.
-    fn keep_until(&mut self) {
+    fn store_archived_until(&mut self) {
         let (before, until) = (self.held.archiving.until, self.archived_until());
         let later =
             |until: Wall| before.is_none_or(|b| until.0.saturating_sub(b.0) >= KEEP_UNTIL_MS);
@@ -197,7 +197,7 @@ impl BackupKeeper {
 
     /// Does what needs only the server; the rest is a job.
     pub(super) async fn archive(&mut self, now: Now) {
-        self.keep_until();
+        self.store_archived_until();
         let (step, Some(own)) = (self.step(), self.own.clone()) else {
             return;
         };

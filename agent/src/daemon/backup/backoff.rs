@@ -108,7 +108,7 @@ impl Backoff {
     }
 
     /// The server archives by itself: says whether it was known not to.
-    pub fn archives_again(&mut self) -> bool {
+    pub fn note_archiving_resumed(&mut self) -> bool {
         self.push.problem.take().is_some()
     }
 

@@ -140,10 +140,12 @@ impl BackupKeeper {
         }
         if trouble {
             // A backup would fail as well: it has to wait.
-            return self.try_a_segment(own, step, now).or(self.look_up(now));
+            return self
+                .probe_with_segment(own, step, now)
+                .or(self.look_up(now));
         }
-        if self.pace.archives_again() {
-            self.repository_answers();
+        if self.pace.note_archiving_resumed() {
+            self.note_repository_reachable();
         }
         let backup = self.wanted_backup(now).map(BackupJob::Backup);
         backup.or_else(|| self.look_up(now))
@@ -191,11 +193,16 @@ impl BackupKeeper {
         }
     }
 
-    fn try_a_segment(&mut self, own: Stanza, step: ArchivingStep, now: Now) -> Option<BackupJob> {
+    fn probe_with_segment(
+        &mut self,
+        own: Stanza,
+        step: ArchivingStep,
+        now: Now,
+    ) -> Option<BackupJob> {
         let segment = self.segment();
         if segment.is_none() && step == ArchivingStep::Probe {
             // There is nothing to try it with: archiving itself will tell.
-            self.repository_is_back();
+            self.resume_archiving();
         }
         self.if_due(BackupJob::Push(own, segment?), now)
     }
@@ -295,7 +302,7 @@ impl BackupKeeper {
     }
 
     /// Takes in how a job came out.
-    pub(super) fn came_back(&mut self, job: BackupJob, outcome: JobOutcome) {
+    pub(super) fn note_job_outcome(&mut self, job: BackupJob, outcome: JobOutcome) {
         let now = self.node.clocks.now();
         match outcome {
             Ok(brought) => self.note_success(&job, brought, now),
@@ -362,10 +369,10 @@ impl BackupKeeper {
             BackupJob::Prepare(_) => self.pace.prepared = true,
             BackupJob::Push(..) => {
                 if self.held.archiving.let_go {
-                    self.repository_is_back();
+                    self.resume_archiving();
                 }
                 if failed {
-                    self.repository_answers();
+                    self.note_repository_reachable();
                 }
             }
             BackupJob::Backup(kind) => {
@@ -380,13 +387,13 @@ impl BackupKeeper {
     }
 
     /// Retries the failed jobs at once, and lists the repository.
-    fn repository_answers(&mut self) {
+    fn note_repository_reachable(&mut self) {
         self.pace.retry_now();
         self.contents_at = None;
     }
 
     /// The repository takes WAL again after some was let go.
-    fn repository_is_back(&mut self) {
+    fn resume_archiving(&mut self) {
         let held = BackupMemory {
             archiving: self.held.archiving.after_outage(),
             ..self.held.clone()

@@ -135,7 +135,7 @@ impl BackupKeeper {
         if let Some(outcome) = outcome {
             let job = doing.job.clone();
             self.doing = None;
-            self.came_back(job, outcome);
+            self.note_job_outcome(job, outcome);
         }
     }
 

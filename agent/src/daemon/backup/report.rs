@@ -5,7 +5,7 @@ use super::archive::find_stanza;
 use super::job::{BackupJob, RunningJob};
 use crate::backup::Cause;
 use crate::daemon::state::context::BackupContext;
-use crate::restore::mesh_in_words;
+use crate::restore::describe_mesh;
 use pgaa_core::backup::Stanza;
 use pgaa_core::backup::archiving::ArchiverFacts;
 use pgaa_core::backup::claim::{self, BackupAnnouncement, BackupCandidate};
@@ -196,10 +196,10 @@ impl BackupKeeper {
                 covered: claim.covered,
                 reachable: member.reachable,
                 archived_until: self
-                    .word_of(roster, member.node)
+                    .announcement_of(roster, member.node)
                     .and_then(|w| w.archived_until),
                 problem: self
-                    .word_of(roster, member.node)
+                    .announcement_of(roster, member.node)
                     .map(|w| w.problem)
                     .unwrap_or_default(),
             })
@@ -236,7 +236,7 @@ impl BackupKeeper {
         }
     }
 
-    fn word_of(&self, roster: Option<&Roster>, node: NodeId) -> Option<BackupAnnouncement> {
+    fn announcement_of(&self, roster: Option<&Roster>, node: NodeId) -> Option<BackupAnnouncement> {
         if node == self.node.id() {
             return Some(self.node.backups.word.borrow().clone());
         }
@@ -398,7 +398,7 @@ fn other_mesh(meshes: &Meshes, roster: &Roster, restore: &RestoreSettings) -> Op
     };
     let text = format!(
         "the repository has the backups of another mesh, {}, which this mesh neither uses nor expires{warning}",
-        mesh_in_words(other)
+        describe_mesh(other)
     );
     let command = format!(
         "to restore them: pgaa-agent cluster restore --mesh {id}; else change backup.path, or delete them: pgaa-agent backup remove-mesh {id}"

@@ -26,7 +26,7 @@ const AUTHORITY_SOON: Duration = Duration::from_millis(250);
 
 /// Fetches the CA's key as soon as this node may hold it, renews its certificate at two thirds of its lifetime, and
 /// shares each change of the tokens.
-pub async fn keep_trust(node: Arc<ClusterContext>) {
+pub async fn maintain_certificates(node: Arc<ClusterContext>) {
     let mut pause = AUTHORITY_SOON;
     loop {
         let changed = tokio::select! {

@@ -60,7 +60,7 @@ pub async fn run(node: Arc<ClusterContext>, mut hints: mpsc::Receiver<NodeId>) {
                     let chosen = rand::rng().random_range(0..all.len());
                     all = vec![all.swap_remove(chosen)];
                 }
-                all.extend(at_seeds(&node));
+                all.extend(exchange_at_seeds(&node));
                 all.extend(removed_callers(&node));
                 all
             }
@@ -113,9 +113,9 @@ fn seed_addresses(node: &ClusterContext) -> impl Iterator<Item = SocketAddr> {
     node.formation.founding().resolved().to_vec().into_iter()
 }
 
-/// When nobody answers where he was: all members may have other addresses now, as machines that were switched off
+/// Tries the seeds when no member answers at its last address: all members may have other addresses now, as machines that were switched off
 /// together can have. So each member is looked for at the seeds.
-fn at_seeds(node: &ClusterContext) -> Vec<(NodeId, SocketAddr)> {
+fn exchange_at_seeds(node: &ClusterContext) -> Vec<(NodeId, SocketAddr)> {
     let reach = node.cluster.reach(node.clocks.mono());
     if reach.is_empty() || reach.values().any(|reach| *reach != Reach::Down) {
         return Vec::new();

@@ -34,7 +34,7 @@ pub async fn write_heartbeats(node: Arc<AgentState>) {
         let stage = lifecycle.stage;
         // A quarantined node writes no heartbeats.
         let apart = lifecycle.quarantined.is_some();
-        let looked = node.beat_floor().is_some();
+        let looked = node.heartbeat_floor().is_some();
         if stage == Stage::Single || stage == Stage::Left || apart || !looked {
             sleep(BEAT_FORMING).await;
             continue;

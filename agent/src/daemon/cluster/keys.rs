@@ -180,7 +180,7 @@ async fn end_old_sessions(node: &Arc<AgentState>) -> anyhow::Result<()> {
     node.postgres.instance.reload_conf().await?;
     let reloaded = node.clocks.mono();
     sleep(RELOAD).await;
-    while node.clocks.mono().since(reloaded) < SWITCH_MAX && !all_switched(node).await {
+    while node.clocks.mono().since(reloaded) < SWITCH_MAX && !have_all_switched(node).await {
         sleep(Duration::from_millis(200)).await;
     }
     let age = node.clocks.mono().since(reloaded).saturating_sub(RELOAD);
@@ -190,7 +190,7 @@ async fn end_old_sessions(node: &Arc<AgentState>) -> anyhow::Result<()> {
 }
 
 /// Do all members that can be reached prove themselves by the new CA?
-async fn all_switched(node: &Arc<AgentState>) -> bool {
+async fn have_all_switched(node: &Arc<AgentState>) -> bool {
     let reach = node.cluster.reach(node.clocks.mono());
     for (member, address) in node.cluster.others() {
         let up = reach.get(&member) == Some(&Reach::Up);

@@ -7,7 +7,7 @@ use crate::config::Repository;
 use crate::daemon::state::context::ClusterContext;
 use crate::daemon::state::formation::RestoreProgress;
 use crate::events::EventKind;
-use crate::restore::found::{MeshRestore, MeshRestoreRequest, under_way};
+use crate::restore::found::{MeshRestore, MeshRestoreRequest, load_unfinished};
 use crate::restore::{RestoreSource, program_of};
 use crate::words;
 use anyhow::{bail, ensure};
@@ -91,7 +91,7 @@ async fn prepare_copy(
         restore.prepare(&node.config.loaded(), on_progress).await?;
         // Another machine may have become the candidate meanwhile, or the old mesh may be back.
         if await_source(node, &mut silence).await? == Some(source)
-            && under_way(&node.settings.paths.state_dir)?.is_some()
+            && load_unfinished(&node.settings.paths.state_dir)?.is_some()
         {
             return Ok(Some(restore));
         }

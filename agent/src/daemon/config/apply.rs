@@ -42,7 +42,7 @@ impl Follower {
             self.tried_at = Some(node.clocks.mono());
             let _busy = node.config.busy.lock().await;
             match node.config.loaded().with_mesh(&wanted) {
-                Ok(next) => drop(put_in_force(node, next, true).await),
+                Ok(next) => drop(activate_settings(node, next, true).await),
                 Err(error) => refuse_version(node, wanted.version, error.to_string(), false),
             }
         }
@@ -98,7 +98,7 @@ pub(super) async fn reload_files(node: &Arc<ConfigContext>) -> anyhow::Result<bo
     let newest = node
         .cluster
         .with_roster(|roster| read.with_mesh(&roster.config).ok());
-    let restarts = put_in_force(node, newest.flatten().unwrap_or(read), false).await?;
+    let restarts = activate_settings(node, newest.flatten().unwrap_or(read), false).await?;
     node.record_event(
         EventKind::ConfigReloaded,
         "the configuration files were read again",
@@ -107,7 +107,7 @@ pub(super) async fn reload_files(node: &Arc<ConfigContext>) -> anyhow::Result<bo
 }
 
 /// Returns whether the agent restarts for it. `takes_turns` if all members do this now.
-async fn put_in_force(
+async fn activate_settings(
     node: &Arc<ConfigContext>,
     next: Loaded,
     takes_turns: bool,

@@ -96,7 +96,7 @@ impl ConflictReader {
         if self.node.server.summary().epoch.is_none() || !*self.node.server.migrated() {
             return Ok(false);
         }
-        let news = self.node.postgres.conflicts.module_news().await?;
+        let news = self.node.postgres.conflicts.poll_module().await?;
         self.report_recording(news.failures.is_some()).await?;
         let has_entries = news.has_entries && news.failures.is_some();
         for failure in news.failures.into_iter().flatten() {

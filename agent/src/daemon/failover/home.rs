@@ -61,7 +61,7 @@ impl HomeElection {
                 ordinal: record.and_then(|record| record.ordinal),
                 reachable,
                 writable: match (id == inputs.me, reachable) {
-                    (true, _) => own_standing(inputs, able),
+                    (true, _) => own_writability(inputs, able),
                     (false, true) => record.map_or(Writable::Silent, writability_of),
                     (false, false) => Writable::Silent,
                 },
@@ -149,7 +149,9 @@ pub fn unready_reason(node: &FailoverContext) -> Option<String> {
 }
 
 fn admits_nobody(node: &FailoverContext) -> bool {
-    node.failover.refusal().is_some_and(|it| it.gives_way())
+    node.failover
+        .refusal()
+        .is_some_and(|it| it.needs_failover())
 }
 
 /// Heartbeats still commit then, because they fit into existing pages, but no table can grow.
@@ -168,7 +170,7 @@ fn takes_writes(inputs: &Inputs<'_>) -> bool {
         && clock::unready_reason(inputs).is_none()
 }
 
-fn own_standing(inputs: &Inputs<'_>, able: bool) -> Writable {
+fn own_writability(inputs: &Inputs<'_>, able: bool) -> Writable {
     match (able, inputs.observed.postgres.known()) {
         (true, _) => Writable::Able,
         (false, Some(_)) => Writable::Retires,

@@ -34,7 +34,7 @@ pub async fn perform_actions(
     dsns: &Dsns,
 ) -> PlanOutcome {
     let mut outcome = PlanOutcome::default();
-    for group in actions.chunk_by(side_by_side) {
+    for group in actions.chunk_by(can_run_concurrently) {
         let mut running = JoinSet::new();
         for action in group.iter().cloned() {
             let (node, dsns) = (Arc::clone(node), dsns.clone());
@@ -65,7 +65,7 @@ pub async fn perform_actions(
     outcome
 }
 
-fn side_by_side(a: &Action, b: &Action) -> bool {
+fn can_run_concurrently(a: &Action, b: &Action) -> bool {
     matches!(
         (a, b),
         (Action::CreateSlot { .. }, Action::CreateSlot { .. })
@@ -93,7 +93,7 @@ fn note_done_action(node: &AgentState, action: &Action, outcome: &mut PlanOutcom
         subscriber, reason, ..
     } = action
     {
-        gave_up(node, *subscriber, reason);
+        report_dropped_slot(node, *subscriber, reason);
     }
     let severity = if action.is_destructive() {
         Severity::Warning
@@ -104,7 +104,7 @@ fn note_done_action(node: &AgentState, action: &Action, outcome: &mut PlanOutcom
 }
 
 /// Reports a dropped slot as an event of its own, with the cause: its subscriber has to resynchronise.
-fn gave_up(node: &AgentState, subscriber: NodeId, reason: &str) {
+fn report_dropped_slot(node: &AgentState, subscriber: NodeId, reason: &str) {
     let name = node
         .cluster
         .with_roster(|roster| roster.name_of(subscriber));
@@ -149,7 +149,7 @@ async fn perform_action(
         }
         Action::DropSlot { slot, .. } => discard_value(sql.replication.drop_slot(slot, true).await),
         Action::GiveUpSlot { slot, .. } => {
-            sql.replication.give_up_slot(slot).await?;
+            sql.replication.drop_retaining_slot(slot).await?;
             // It retains some WAL on a disk that is about to fill, and is recreated later.
             discard_value(sql.rows.forget_deletes().await)
         }

@@ -194,7 +194,7 @@ impl Reconciler {
             node.record_event(EventKind::PlanRefused, flaw.to_string());
             return IDLE_INTERVAL;
         }
-        self.carry_roles(&observation).await;
+        self.sync_roles(&observation).await;
         let outcome = self.apply_decided(&plan, &observation.dsns).await;
         self.note_outcome(&observation, &outcome);
         let started = enabled_subscriptions(&outcome.done);
@@ -240,7 +240,7 @@ impl Reconciler {
     }
 
     /// Publishes and applies roles, before the plan lets applications in.
-    async fn carry_roles(&mut self, observation: &Observation) {
+    async fn sync_roles(&mut self, observation: &Observation) {
         let node = Arc::clone(&self.node);
         if !self.migrated
             || !roles::are_due(&observation.inputs(&node, &self.memory), self.roles_carried)
@@ -257,7 +257,7 @@ impl Reconciler {
                 None
             })
         };
-        if let Err(error) = node.postgres.ddl.carry_roles(password.as_ref()).await {
+        if let Err(error) = node.postgres.ddl.sync_roles(password.as_ref()).await {
             warn!("roles could not be published or applied; the next attempt follows: {error}");
         }
     }

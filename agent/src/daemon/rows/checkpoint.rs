@@ -76,11 +76,11 @@ impl<'a> Checkpointer<'a> {
             begun: BTreeMap::new(),
             took_ms: 0,
         };
-        Checkpointer::go_on(node, checkpoint)
+        Checkpointer::resumed(node, checkpoint)
     }
 
     /// One that goes on.
-    pub fn go_on(node: &'a Arc<RowsContext>, checkpoint: VerifyCheckpoint) -> Checkpointer<'a> {
+    pub fn resumed(node: &'a Arc<RowsContext>, checkpoint: VerifyCheckpoint) -> Checkpointer<'a> {
         let number = node.rows.begin_comparison();
         let kept = Checkpointer {
             node,

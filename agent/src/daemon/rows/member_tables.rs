@@ -9,7 +9,7 @@ use pgaa_core::ids::NodeId;
 use pgaa_core::time::Mono;
 use pgaa_core::verify::{
     ComparisonFailure, ComparisonProgress, ComparisonUpdate, Digest, Key, Range, RowHash, Tables,
-    rest_after,
+    throttle_pause,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -234,7 +234,7 @@ impl Tables for MemberTables<'_> {
         let now = self.node.clocks.mono();
         let worked = now.since(*self.rested.lock());
         if !self.eager {
-            sleep(rest_after(worked, super::pressure::of_processors())).await;
+            sleep(throttle_pause(worked, super::pressure::of_processors())).await;
         }
         *self.rested.lock() = self.node.clocks.mono();
     }

@@ -8,7 +8,7 @@ use crate::events::EventKind;
 use crate::peer::{CompareAnswer, TableCompareRequest};
 use futures_util::future::{join_all, try_join_all};
 use pgaa_core::verify::{
-    ComparisonFailure, Key, Orphans, OrphansFound, OrphansReport, RANGE_ROWS, Range, rest_after,
+    ComparisonFailure, Key, Orphans, OrphansFound, OrphansReport, RANGE_ROWS, Range, throttle_pause,
 };
 use std::collections::BTreeSet;
 use tokio::time::sleep;
@@ -81,7 +81,7 @@ async fn in_table(
         range.after = Some(upto);
         let worked = participants.node().clocks.mono().since(began);
         if !eager {
-            sleep(rest_after(worked, super::pressure::of_processors())).await;
+            sleep(throttle_pause(worked, super::pressure::of_processors())).await;
         }
     }
     if found.is_empty() {

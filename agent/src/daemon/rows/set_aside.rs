@@ -8,7 +8,11 @@ use pgaa_core::text::count_noun;
 
 /// Reports the entries after the last reported ones. What was there before the agent started is no news.
 pub async fn report_new(node: &RowsContext, last: &mut Option<i64>) -> Result<(), SqlError> {
-    let (tables, newest) = node.postgres.ddl.rows_taken_away(last.unwrap_or(0)).await?;
+    let (tables, newest) = node
+        .postgres
+        .ddl
+        .rows_removed_by_schema_changes(last.unwrap_or(0))
+        .await?;
     let news = last.replace(newest).is_some();
     for (table, count) in tables.into_iter().filter(|(_, count)| news && *count > 0) {
         let rows = count_noun(count, "row", "rows");
@@ -18,7 +22,7 @@ pub async fn report_new(node: &RowsContext, last: &mut Option<i64>) -> Result<()
         );
         node.record_event(EventKind::RowsSetAside, text);
     }
-    let waiting = node.postgres.ddl.rows_kept_aside().await?;
+    let waiting = node.postgres.ddl.count_late_rows().await?;
     node.rows.set_rows_aside(waiting);
     Ok(())
 }
@@ -26,7 +30,7 @@ pub async fn report_new(node: &RowsContext, last: &mut Option<i64>) -> Result<()
 /// Removes from `status` what people have deleted from the list.
 pub async fn refresh_summary(node: &RowsContext) -> Result<(), SqlError> {
     if !node.rows.rows_aside().is_empty() {
-        let waiting = node.postgres.ddl.rows_kept_aside().await?;
+        let waiting = node.postgres.ddl.count_late_rows().await?;
         node.rows.set_rows_aside(waiting);
     }
     Ok(())

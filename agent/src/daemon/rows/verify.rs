@@ -152,7 +152,7 @@ async fn compare_all(
         participants.choose_source(name);
     }
     let kept = match before {
-        Some(checkpoint) => Checkpointer::go_on(node, checkpoint),
+        Some(checkpoint) => Checkpointer::resumed(node, checkpoint),
         None => Checkpointer::begin(node, request.clone(), participants.nodes()),
     };
     let names = participants.names();

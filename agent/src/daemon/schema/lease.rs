@@ -197,7 +197,7 @@ impl<'a> LeaseKeeper<'a> {
         }
         if wake.is_none() && self.bell.is_none() {
             // Another observation catches a transaction that needed the lease before this.
-            self.bell = Some(self.node.postgres.ddl.schema_bell().await?);
+            self.bell = Some(self.node.postgres.ddl.listen_for_lease_demand().await?);
             return Ok(());
         }
         self.await_event(wake.map(|wake| wake.since(now))).await;
@@ -275,7 +275,7 @@ impl<'a> LeaseKeeper<'a> {
             }
             LeaseAction::End { term, lost } => {
                 if lost {
-                    sql.ddl.cut_schema_lease().await?;
+                    sql.ddl.end_schema_lease_sessions().await?;
                 }
                 if sql.ddl.end_schema_lease(node.id(), term).await? {
                     let given_back = self

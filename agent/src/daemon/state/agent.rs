@@ -67,7 +67,7 @@ impl AgentState {
     /// The number every further heartbeat must exceed: what the mesh has seen of this node. `None` until this agent has
     /// observed and published its slots: a receiver of the heartbeat trusts that the stream has no gap.
     #[must_use]
-    pub fn beat_floor(&self) -> Option<u64> {
+    pub fn heartbeat_floor(&self) -> Option<u64> {
         let series = self.server.series();
         let seen = self.cluster.with_roster(|roster| {
             let own = roster.records.get(&self.id());
@@ -85,7 +85,7 @@ impl AgentState {
             .epoch
             .context("the database is not prepared yet")?;
         let floor = self
-            .beat_floor()
+            .heartbeat_floor()
             .context("this agent has not checked its slots yet; try again in a moment")?;
         Ok(self
             .postgres

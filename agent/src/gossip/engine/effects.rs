@@ -55,7 +55,7 @@ impl Engine {
     /// Passes news on soon, instead of when the next round is due. Bounded, so that a hundred
     /// nodes that start together don't answer each datagram with three.
     pub(super) fn schedule_early_gossip(&mut self, now: Mono) {
-        let earliest = self.hasted.plus(tuning::haste_period(self.network));
+        let earliest = self.hasted.plus(tuning::early_gossip_delay(self.network));
         self.haste_at.get_or_insert(earliest.max(now));
     }
 

@@ -20,13 +20,13 @@ impl Engine {
     /// Looks for others soon. Not at once each time: two that refuse one another would turn that
     /// into a storm.
     pub(super) fn poll_soon(&mut self, now: Mono) {
-        let earliest = self.checked_at.plus(tuning::knock_period(self.network));
+        let earliest = self.checked_at.plus(tuning::announce_period(self.network));
         self.look_at = self.look_at.min(earliest.max(now));
     }
 
     /// Announces to members that should be there and are not. foca never repeats a join, and an
     /// isolated foca has no timers left.
-    pub(super) fn look_around(&mut self, now: Mono) -> Result<(), GossipError> {
+    pub(super) fn announce_to_missing(&mut self, now: Mono) -> Result<(), GossipError> {
         self.checked_at = now;
         let mut result = Ok(());
         if let Some(conflicting) = self.entry_at(self.me().addr).map(|entry| *entry.id()) {
@@ -47,7 +47,7 @@ impl Engine {
         let period = if self.connected {
             tuning::poll_period(self.network)
         } else {
-            tuning::knock_period(self.network)
+            tuning::announce_period(self.network)
         };
         // Spread over half a period, so that nodes that were started or cut off together don't
         // all speak at once for ever.

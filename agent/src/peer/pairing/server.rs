@@ -224,7 +224,7 @@ impl Pairing {
         client: &PairingClaimant,
         question: PairingQuestion,
     ) -> Result<PairingAnswer, Refusal> {
-        if let Some(spoken_for) = speaks_for(&question)
+        if let Some(spoken_for) = claimed_sender(&question)
             && spoken_for != client.node
         {
             return Err(malformed_refusal(
@@ -254,7 +254,7 @@ impl Pairing {
 }
 
 /// For which node a question speaks. The host decides which senders of a decree are allowed.
-fn speaks_for(request: &PairingQuestion) -> Option<NodeId> {
+fn claimed_sender(request: &PairingQuestion) -> Option<NodeId> {
     match request {
         PairingQuestion::Founding(Question::ReleasePromise { candidate, .. }) => Some(*candidate),
         PairingQuestion::Founding(

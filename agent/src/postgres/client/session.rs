@@ -463,7 +463,7 @@ impl Session {
     }
 
     /// Runs a query that the server itself has written (see [`Session::generate_statements`]).
-    pub(in crate::postgres) async fn rows_of(
+    pub(in crate::postgres) async fn query_generated(
         &self,
         what: &'static str,
         text: &str,
@@ -472,7 +472,7 @@ impl Session {
     }
 
     /// Runs a query that the server itself has written, with values.
-    pub(in crate::postgres) async fn rows_by(
+    pub(in crate::postgres) async fn query_with(
         &self,
         what: &'static str,
         text: &str,

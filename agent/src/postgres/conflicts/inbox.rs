@@ -71,7 +71,7 @@ pub struct InboxBatch {
 
 impl Conflicts {
     /// Asks the module.
-    pub async fn module_news(&self) -> Result<ModuleNews, SqlError> {
+    pub async fn poll_module(&self) -> Result<ModuleNews, SqlError> {
         let sql = sql!("conflict_news");
         let row = self.pool.pooled(Purpose::Observe).row(&sql, &[]).await?;
         let failures =
@@ -116,7 +116,7 @@ impl Conflicts {
         let had_gap = column(sql.name, &row, "had_gap")?;
         let candidates: Option<&str> = column(sql.name, &row, "queued_keys")?;
         if let Some(candidates) = candidates {
-            queue::name_json(&session, candidates).await?;
+            queue::enqueue_json(&session, candidates).await?;
         }
         let skipped: Vec<&str> = column(sql.name, &row, "skipped")?;
         for (rows, origin) in

@@ -109,7 +109,10 @@ impl Ddl {
 
     /// The rows that schema changes of other nodes have taken away here, behind this number in `pgaa.repairs`: how
     /// many of which table, and the newest number.
-    pub async fn rows_taken_away(&self, after: i64) -> Result<(Vec<(String, i64)>, i64), SqlError> {
+    pub async fn rows_removed_by_schema_changes(
+        &self,
+        after: i64,
+    ) -> Result<(Vec<(String, i64)>, i64), SqlError> {
         let session = self.pool.take(Purpose::Long).await?;
         let sql = sql!("rows_taken_away");
         let (mut tables, mut newest) = (Vec::new(), after);
@@ -124,7 +127,7 @@ impl Ddl {
     }
 
     /// The rows that don't fit schema changes of other nodes, and wait for people: how many of which table.
-    pub async fn rows_kept_aside(&self) -> Result<Vec<(String, i64)>, SqlError> {
+    pub async fn count_late_rows(&self) -> Result<Vec<(String, i64)>, SqlError> {
         let sql = sql!("rows_kept_aside");
         let rows = self.pool.pooled(Purpose::Observe).rows(&sql, &[]).await?;
         let one = |row| {

@@ -95,7 +95,7 @@ impl Ddl {
             }
         }
         session
-            .rows_of("the statement", &index.statement)
+            .query_generated("the statement", &index.statement)
             .await
             .map(drop)
     }

@@ -47,8 +47,8 @@ fn term_from_sql(number: i64) -> Term {
 
 impl Ddl {
     /// Opens the session that [`LeaseListener::await_demand`] waits for. Transactions that needed the lease before are
-    /// seen by [`Postgres::look_at_schema_lease`] after this.
-    pub async fn schema_bell(&self) -> Result<LeaseListener, SqlError> {
+    /// seen by [`Ddl::observe_schema_lease`] after this.
+    pub async fn listen_for_lease_demand(&self) -> Result<LeaseListener, SqlError> {
         Ok(LeaseListener(self.pool.open(Purpose::Bell).await?))
     }
 
@@ -110,7 +110,7 @@ impl Ddl {
     }
 
     /// Ends the sessions that use the lease, because another node may get it.
-    pub async fn cut_schema_lease(&self) -> Result<(), SqlError> {
+    pub async fn end_schema_lease_sessions(&self) -> Result<(), SqlError> {
         self.pool
             .pooled(Purpose::Lease)
             .rows(&sql!("schema_lease_cut"), &[])

@@ -32,7 +32,7 @@ impl Ddl {
 
     /// Publishes what has changed here, and tries again what could not be applied. The first time
     /// this node begins to take part. With `password` the owner gets that, unless it has ever had one.
-    pub async fn carry_roles(&self, password: Option<&Verifier>) -> Result<(), SqlError> {
+    pub async fn sync_roles(&self, password: Option<&Verifier>) -> Result<(), SqlError> {
         // Thousands of roles take seconds the first time.
         let session = self.pool.take(Purpose::Long).await?;
         let carry = sql!("roles_carry");

@@ -103,7 +103,7 @@ async fn read_states(session: &Session, oids: &Vec<u32>) -> Result<BTreeMap<u32,
         .generate_statements(&sql!("sequence_states_query"), &[oids])
         .await?
     {
-        for row in session.rows_of(what, &query).await? {
+        for row in session.query_generated(what, &query).await? {
             states.insert(column(what, &row, 0)?, column(what, &row, 1)?);
         }
     }

@@ -127,7 +127,7 @@ pub fn admits_locally(rest: &[u8], who: HbaSubjects<'_>, os_user: &str) -> bool 
         for line in &lines {
             match matches_local_login(line, database, who.superuser) {
                 Some(false) => {}
-                Some(true) => return lets_in(line, os_user == who.superuser),
+                Some(true) => return needs_no_password(line, os_user == who.superuser),
                 None => return false,
             }
         }
@@ -166,7 +166,7 @@ fn matches_local_login(line: &[Vec<String>], database: &str, role: &str) -> Opti
 }
 
 /// Does the method of a line that matches let the agent in without a password?
-fn lets_in(line: &[Vec<String>], same_name: bool) -> bool {
+fn needs_no_password(line: &[Vec<String>], same_name: bool) -> bool {
     let [_, _, _, method, options @ ..] = line else {
         return false;
     };

@@ -43,7 +43,7 @@ pub enum ServerError {
     #[error("the restart can't be requested")]
     Request(#[from] DurableError),
     /// A program failed.
-    #[error("PostgreSQL's own program failed{}", log_words(log))]
+    #[error("PostgreSQL's own program failed{}", log_suffix(log))]
     Program {
         /// The failed program and its error.
         source: ChildError,
@@ -52,7 +52,7 @@ pub enum ServerError {
     },
 }
 
-fn log_words(log: &str) -> String {
+fn log_suffix(log: &str) -> String {
     if log.is_empty() {
         String::new()
     } else {

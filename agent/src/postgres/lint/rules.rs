@@ -80,7 +80,7 @@ pub(super) fn find_violations(sql: &str) -> Vec<String> {
     let lexemes = scan_tokens(sql);
     // Other files continue the statement that columns.sql begins.
     let mut known = BTreeSet::from(["coded", "columns", "dumped"].map(str::to_owned));
-    name_queries(&lexemes, &mut known);
+    collect_query_names(&lexemes, &mut known);
     let mut found = Vec::new();
     check_tokens(&lexemes, &known, false, &mut found);
     found
@@ -120,10 +120,10 @@ fn after_parenthesis(lexemes: &[Lexeme], at: usize) -> usize {
 }
 
 /// The names that WITH gives to queries, also in texts, and the variables of PL/pgSQL.
-fn name_queries(lexemes: &[Lexeme], known: &mut BTreeSet<String>) {
+fn collect_query_names(lexemes: &[Lexeme], known: &mut BTreeSet<String>) {
     for (at, item) in lexemes.iter().enumerate() {
         match &item.token {
-            Token::Text(text) => name_queries(&scan_tokens(text), known),
+            Token::Text(text) => collect_query_names(&scan_tokens(text), known),
             Token::Word(word) => {
                 let next = if is_sign(token_at(lexemes, at + 1), '(') {
                     after_parenthesis(lexemes, at + 1)

@@ -113,7 +113,7 @@ impl Replication {
     }
 
     /// Drops a slot that its subscriber relied on. Recreating it by hand is detected.
-    pub async fn give_up_slot(&self, name: &str) -> Result<(), SqlError> {
+    pub async fn drop_retaining_slot(&self, name: &str) -> Result<(), SqlError> {
         self.remove_slot(name, true).await
     }
 }

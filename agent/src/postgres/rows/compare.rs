@@ -61,7 +61,7 @@ impl Rows {
         let queries = table_queries(&session, table).await?;
         let what = WHAT;
         let rows = session
-            .rows_by(what, &queries.digest, &[&range.after, &range.upto])
+            .query_with(what, &queries.digest, &[&range.after, &range.upto])
             .await?;
         let row = rows
             .first()
@@ -81,7 +81,7 @@ impl Rows {
         let step = i64::try_from(step.max(1)).unwrap_or(i64::MAX);
         let what = WHAT;
         let rows = session
-            .rows_by(
+            .query_with(
                 what,
                 &queries.bound,
                 &[&range.after, &range.upto, &number_parameter(step)],
@@ -102,7 +102,7 @@ impl Rows {
         let limit = ROWS_MAX + 1;
         let what = WHAT;
         let rows = session
-            .rows_by(
+            .query_with(
                 what,
                 &queries.rows,
                 &[&range.after, &range.upto, &number_parameter(limit)],
@@ -127,7 +127,7 @@ impl Rows {
         let queries = table_queries(&session, table).await?;
         let flat: Vec<&String> = keys.iter().flatten().collect();
         let rows = session
-            .rows_by(WHAT, &queries.hashes_by_key, &[&flat])
+            .query_with(WHAT, &queries.hashes_by_key, &[&flat])
             .await?;
         read_hashes(&rows)
     }

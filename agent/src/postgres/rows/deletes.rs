@@ -139,7 +139,7 @@ impl Rows {
     /// Names the rows that this node has deleted since it was last asked: with this node, the agent's
     /// time and the members' progress, only those that may have raced with something; without these
     /// everything that is on disk is read.
-    pub async fn name_deletes(
+    pub async fn queue_own_deletes(
         &self,
         at_rest: Option<(NodeId, Mono, &MeshProgress)>,
     ) -> Result<Deletes, SqlError> {

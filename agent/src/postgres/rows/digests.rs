@@ -26,7 +26,7 @@ async fn table_digest(session: &Arc<Session>, table: &str) -> Result<Digest, Sql
     let what = "hashing a table";
     let all: Option<Key> = None;
     let rows = session
-        .rows_by(what, &queries.digest, &[&all, &all])
+        .query_with(what, &queries.digest, &[&all, &all])
         .await?;
     let row = rows.first().ok_or_else(|| SqlError::Unexpected {
         what,

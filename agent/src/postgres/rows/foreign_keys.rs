@@ -38,7 +38,7 @@ pub(super) async fn in_range(
     for row in session.rows(&sql, &[&tables, &false]).await? {
         let bounds: Params<'_> = &[&range.after, &range.upto];
         let rows = session
-            .rows_by(WHAT, column(sql.name, &row, "range_query")?, bounds)
+            .query_with(WHAT, column(sql.name, &row, "range_query")?, bounds)
             .await?;
         found.extend(orphans(sql.name, &row, &rows)?);
     }
@@ -55,7 +55,7 @@ impl Rows {
         let mut found = Vec::new();
         for row in session.rows(&sql, &[&vec![table], &true]).await? {
             let query: String = column(sql.name, &row, "keys_query")?;
-            let rows = session.rows_by(WHAT, &query, &[&flat]).await?;
+            let rows = session.query_with(WHAT, &query, &[&flat]).await?;
             found.extend(orphans(sql.name, &row, &rows)?);
         }
         Ok(found)
@@ -94,7 +94,7 @@ impl Rows {
         for row in session.rows(&sql, &[&table, key]).await? {
             let query: String = column(sql.name, &row, "count_query")?;
             let what = "looking for rows that refer to one";
-            let counted = session.rows_by(what, &query, &[key]).await?;
+            let counted = session.query_with(what, &query, &[key]).await?;
             let counted = counted.first().map(|row| scalar::<i64>(what, row));
             let rows = counted.transpose()?.unwrap_or(0).unsigned_abs();
             if rows > 0 {

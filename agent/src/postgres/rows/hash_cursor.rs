@@ -38,7 +38,10 @@ impl HashCursor {
     /// `None` after the last row.
     pub async fn next(&mut self) -> Result<Option<LocatedHash>, SqlError> {
         if self.fetched.len() == 0 {
-            let rows = self.session.rows_of(WHAT, "FETCH 10000 hashes").await?;
+            let rows = self
+                .session
+                .query_generated(WHAT, "FETCH 10000 hashes")
+                .await?;
             self.fetched = rows.into_iter();
         }
         let Some(row) = self.fetched.next() else {

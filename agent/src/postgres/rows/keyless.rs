@@ -140,7 +140,7 @@ impl Rows {
             .ok_or_else(|| unexpected_result("a query is missing".to_owned()))?;
         let mut found = BTreeMap::new();
         for one in session
-            .rows_by(WHAT, text, &[&bounds.as_slice(), &parents])
+            .query_with(WHAT, text, &[&bounds.as_slice(), &parents])
             .await?
         {
             let texts: Vec<Option<String>> = scalar(WHAT, &one)?;

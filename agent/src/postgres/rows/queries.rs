@@ -169,7 +169,10 @@ pub(in crate::postgres) async fn canonical_keys(
     let mut found: Vec<Key> = Vec::with_capacity(keys.len());
     for keys in keys.chunks(KEYS_AT_ONCE) {
         let flat: Vec<&String> = keys.iter().flatten().collect();
-        for row in session.rows_by(WHAT, &queries.canonical, &[&flat]).await? {
+        for row in session
+            .query_with(WHAT, &queries.canonical, &[&flat])
+            .await?
+        {
             found.push(scalar(WHAT, &row)?);
         }
     }

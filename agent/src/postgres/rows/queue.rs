@@ -42,7 +42,7 @@ impl QueuedRow {
 
     /// A row of the table, with what is known of the changes that this node has skipped.
     #[must_use]
-    pub fn row_of_it(&self, key: &Key, by: QueueReason) -> QueuedKey {
+    pub fn entry_for_key(&self, key: &Key, by: QueueReason) -> QueuedKey {
         QueuedKey {
             skipped_us: self.skipped_us,
             deleted_us: self.skipped_us.and(self.deleted_us),
@@ -81,11 +81,14 @@ pub(in crate::postgres) async fn enqueue_keys(
     if keys.is_empty() {
         return Ok(());
     }
-    name_json(session, &as_json(keys)?).await
+    enqueue_json(session, &as_json(keys)?).await
 }
 
 /// The same for a list that is JSON already.
-pub(in crate::postgres) async fn name_json(session: &Session, named: &str) -> Result<(), SqlError> {
+pub(in crate::postgres) async fn enqueue_json(
+    session: &Session,
+    named: &str,
+) -> Result<(), SqlError> {
     session
         .rows(&sql!("suspects_name"), &[&named])
         .await
@@ -111,7 +114,7 @@ impl Rows {
     }
 
     /// Has all replicated tables compared as a whole.
-    pub async fn name_all_tables(&self, by: QueueReason) -> Result<(), SqlError> {
+    pub async fn queue_all_tables(&self, by: QueueReason) -> Result<(), SqlError> {
         let session = self.pool.take(Purpose::Queue).await?;
         enqueue_all_tables(&session, by).await?;
         Ok(())

@@ -75,7 +75,9 @@ impl Rows {
             // A repair that another row blocks is retried after that row's repair.
             let mut waiting: BTreeMap<Key, Vec<usize>> = BTreeMap::new();
             while !queue.is_empty() {
-                let part: Vec<usize> = queue.drain(..queue.len().min(session.at_once())).collect();
+                let part: Vec<usize> = queue
+                    .drain(..queue.len().min(session.pipeline_depth()))
+                    .collect();
                 let attempts = session.repair_part(repairs, &part, &valid).await?;
                 let failed = attempts.iter().any(|(_, _, done)| done.is_err());
                 for (index, repair, outcome) in search.outcomes(attempts).await? {
@@ -157,7 +159,7 @@ impl Repairs {
     /// How many rows are repaired without waiting for the answer to each. After an error in code of
     /// users nothing more may run in the session (see `schema/functions/security/run_as.sql`). Where a constraint has to be
     /// checked from here, each row has a transaction of several statements.
-    fn at_once(&self) -> usize {
+    fn pipeline_depth(&self) -> usize {
         if self.queries.runs_code || self.queries.deferrable {
             1
         } else {
@@ -232,7 +234,7 @@ impl Repairs {
             &at_us,
             &until_us,
         ];
-        match self.session.rows_by(WHAT, statement, params).await {
+        match self.session.query_with(WHAT, statement, params).await {
             Ok(keys) => keys.iter().map(|row| scalar(WHAT, row)).collect(),
             Err(SqlError::Refused { .. } | SqlError::TimedOut { .. }) => Ok(BTreeSet::new()),
             Err(error) => Err(error),

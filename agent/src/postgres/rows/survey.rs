@@ -40,7 +40,7 @@ impl Rows {
         let mut digests = BTreeMap::new();
         for table in read_small_tables(&session, tables).await? {
             let row = session
-                .rows_of(WHAT, column(WHAT, &table, "digest_query")?)
+                .query_generated(WHAT, column(WHAT, &table, "digest_query")?)
                 .await?
                 .pop();
             let row = row.ok_or_else(|| unexpected_result("no row".to_owned()))?;

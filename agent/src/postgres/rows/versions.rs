@@ -88,7 +88,7 @@ impl Rows {
         let named = if is_needless || keys.len() >= BATCH_MIN && self.has_read_since_fence().await {
             0
         } else {
-            self.name_deletes(None).await?.queued
+            self.queue_own_deletes(None).await?.queued
         };
         let session = self.pool.take(Purpose::Queue).await?;
         let deleted = own_deletes(&session, table, &keys).await?;
@@ -123,7 +123,7 @@ impl Rows {
         let queries = table_queries(&session, table).await?;
         let flat: Vec<&String> = beginnings.iter().flatten().collect();
         let rows = session
-            .rows_by(
+            .query_with(
                 WHAT,
                 &queries.begins,
                 &[&flat, &number_parameter(BEGINS_MAX)],
@@ -175,7 +175,7 @@ impl Rows {
         let share = (VALUES_BYTES / versions.len().max(1)).saturating_sub(names);
         let share = vec![share.to_string()];
         let rows = session
-            .rows_by(WHAT, &queries.values, &[&flat, &share])
+            .query_with(WHAT, &queries.values, &[&flat, &share])
             .await?;
         let takes_any = versions.iter().any(|(_, token)| *token == ANY_VERSION)
             && session
@@ -216,7 +216,9 @@ impl Rows {
             (from + 1).to_string(),
             ValuePart::CHARACTERS.to_string(),
         ];
-        let rows = session.rows_by(WHAT, &queries.part, &[key, &place]).await?;
+        let rows = session
+            .query_with(WHAT, &queries.part, &[key, &place])
+            .await?;
         let Some(row) = rows.first() else {
             return Ok(None);
         };
@@ -243,7 +245,9 @@ async fn read_versions(
     origins: &Origins,
 ) -> Result<BTreeMap<Key, Version>, SqlError> {
     let flat: Vec<&String> = keys.iter().flatten().collect();
-    let rows = session.rows_by(WHAT, &queries.versions, &[&flat]).await?;
+    let rows = session
+        .query_with(WHAT, &queries.versions, &[&flat])
+        .await?;
     let one = |row: &tokio_postgres::Row| {
         let at_us: Option<i64> = column(WHAT, row, 4)?;
         let origin: Option<i64> = column(WHAT, row, 5)?;

@@ -111,7 +111,7 @@ impl Rows {
         let queries = lost_row_queries(&session, table).await?;
         let what = "reading whole rows";
         let flat: Vec<&String> = keys.iter().flatten().collect();
-        let rows = session.rows_by(what, &queries.fetch, &[&flat]).await?;
+        let rows = session.query_with(what, &queries.fetch, &[&flat]).await?;
         let whole = |row: &Row| {
             Ok(WholeRow {
                 key: column(what, row, 0)?,

@@ -158,7 +158,7 @@ impl Source {
     }
 
     /// The same with a slot that goes with the snapshot.
-    pub async fn export_passing(&self, slot: &str) -> Result<Snapshot, SourceError> {
+    pub async fn export_temporary(&self, slot: &str) -> Result<Snapshot, SourceError> {
         self.exported(&format!("\"{slot}\" TEMPORARY")).await
     }
 

@@ -84,7 +84,7 @@ impl SnapshotReader {
 
     /// Waits for the first rows of the next table that was asked for.
     pub async fn begin(&mut self) -> Result<(), SourceError> {
-        Ok(self.wire.copy_begins().await?)
+        Ok(self.wire.await_copy_start().await?)
     }
 
     /// The next rows, in COPY's binary format or its text; `None` when all of them were here.

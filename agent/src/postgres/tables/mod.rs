@@ -194,7 +194,7 @@ async fn any_rows(session: &Session, oids: &Vec<u32>, in_mesh: bool) -> Result<b
         .generate_statements(&sql!("rows_query" of columns), &[oids, &in_mesh])
         .await?
     {
-        for row in session.rows_of("looking for rows", &query).await? {
+        for row in session.query_generated("looking for rows", &query).await? {
             if scalar::<bool>("looking for rows", &row)? {
                 return Ok(true);
             }

@@ -33,13 +33,13 @@ const FILE: &str = "going-back.json";
 type OnProgress<'a> = &'a mut (dyn FnMut(&str) + Send);
 
 /// The unfinished restore in this state directory.
-pub fn under_way(state_dir: &Path) -> anyhow::Result<Option<MeshRestoreState>> {
+pub fn load_unfinished(state_dir: &Path) -> anyhow::Result<Option<MeshRestoreState>> {
     Ok(durable::read_json(&state_dir.join(FILE))?)
 }
 
 /// The remedy for an unfinished `cluster restore`. Nothing may start meanwhile: it would have half of each mesh.
 pub fn unfinished_command(state_dir: &Path) -> anyhow::Result<Option<String>> {
-    let option = match under_way(state_dir)?.map(|progress_record| progress_record.role) {
+    let option = match load_unfinished(state_dir)?.map(|progress_record| progress_record.role) {
         None | Some(Role::NewMachine) => return Ok(None),
         Some(Role::Founder) => "",
         Some(Role::Joiner) => " --join",
@@ -99,7 +99,8 @@ impl MeshRestore {
         if is_command {
             checks::ensure_stopped(settings)?;
         }
-        let earlier = under_way(&settings.paths.state_dir)?.map(|it| MeshRestore::of(settings, it));
+        let earlier =
+            load_unfinished(&settings.paths.state_dir)?.map(|it| MeshRestore::of(settings, it));
         if let Some(earlier) = earlier
             .as_ref()
             .filter(|it| request.repeats(&it.progress_record))
@@ -137,14 +138,16 @@ impl MeshRestore {
 
     /// A new machine's restore that has begun to replace the database, and has to be finished whatever else has changed.
     pub fn interrupted(settings: &Settings) -> anyhow::Result<Option<MeshRestore>> {
-        let found = under_way(&settings.paths.state_dir)?.filter(|it| it.role == Role::NewMachine);
+        let found =
+            load_unfinished(&settings.paths.state_dir)?.filter(|it| it.role == Role::NewMachine);
         let restore = found.map(|progress_record| MeshRestore::of(settings, progress_record));
         Ok(restore.filter(|it| it.has_done(RestoreStep::StopServer)))
     }
 
     /// Removes the copy of a new machine that has joined another node's mesh instead.
     pub async fn discard_unused(settings: &Settings) -> anyhow::Result<()> {
-        let found = under_way(&settings.paths.state_dir)?.filter(|it| it.role == Role::NewMachine);
+        let found =
+            load_unfinished(&settings.paths.state_dir)?.filter(|it| it.role == Role::NewMachine);
         match found.map(|progress_record| MeshRestore::of(settings, progress_record)) {
             Some(unused) if !unused.has_done(RestoreStep::StopServer) => {
                 run_blocking(move || unused.abandon()).await
@@ -175,11 +178,11 @@ impl MeshRestore {
             .as_ref()
             .map(|_| ("abandon the unfinished restore".to_owned(), false));
         let steps = self.progress_record.role.steps().iter();
-        let own = steps.map(|step| (self.step_in_words(*step), self.has_done(*step)));
+        let own = steps.map(|step| (self.describe_step(*step), self.has_done(*step)));
         abandon.into_iter().chain(own).collect()
     }
 
-    fn step_in_words(&self, step: RestoreStep) -> String {
+    fn describe_step(&self, step: RestoreStep) -> String {
         let paths = &self.paths;
         let data = paths.data.display();
         match step {
@@ -253,7 +256,7 @@ impl MeshRestore {
         loaded: &Loaded,
         on_progress: OnProgress<'_>,
     ) -> anyhow::Result<()> {
-        on_progress(&self.step_in_words(step));
+        on_progress(&self.describe_step(step));
         let (this, loaded) = (self.clone(), loaded.clone());
         match step {
             RestoreStep::Restore => self.restore(on_progress).await?,

@@ -1,7 +1,7 @@
 //! Abandons a restore of the mesh on this node: the old database and identity return, and the new ones are set aside.
 
 use super::paths::{BEFORE, move_identity, rename_once};
-use super::{FILE, MeshRestore, checks, under_way};
+use super::{FILE, MeshRestore, checks, load_unfinished};
 use crate::config::Settings;
 use crate::durable;
 use anyhow::Context;
@@ -11,7 +11,7 @@ use std::fs;
 impl MeshRestore {
     /// The unfinished restore, else the last one that has finished.
     pub fn to_abandon(settings: &Settings) -> anyhow::Result<MeshRestore> {
-        let progress_record = match under_way(&settings.paths.state_dir)? {
+        let progress_record = match load_unfinished(&settings.paths.state_dir)? {
             Some(progress_record) => Some(progress_record),
             None => last_finished(settings)?,
         };
@@ -22,7 +22,7 @@ impl MeshRestore {
 
     /// Describes the steps of [`MeshRestore::abandon`].
     #[must_use]
-    pub fn abandon_in_words(&self) -> Vec<String> {
+    pub fn describe_abandon(&self) -> Vec<String> {
         let paths = &self.paths;
         let put_back = |what: &str, old: std::path::PathBuf, new: std::path::PathBuf| {
             let (from, to) = (old.display(), new.display());
@@ -83,7 +83,7 @@ fn last_finished(settings: &Settings) -> anyhow::Result<Option<MeshRestoreState>
         .flatten();
     let kept = entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(BEFORE));
     match kept.map(|entry| entry.path()).max() {
-        Some(last) => under_way(&last),
+        Some(last) => load_unfinished(&last),
         None => Ok(None),
     }
 }

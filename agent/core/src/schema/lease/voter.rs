@@ -185,7 +185,7 @@ impl Voter {
             return Err(Denial::Held(holder));
         }
         if request.kind == RequestKind::Take {
-            self.in_turn(from, request.last, now)?;
+            self.is_next_in_queue(from, request.last, now)?;
         }
         if !own && request.term <= self.newest_for(from) {
             return Err(Denial::Outdated);
@@ -204,7 +204,7 @@ impl Voter {
     }
 
     /// Does nobody who waits go before this node?
-    fn in_turn(&self, from: NodeId, last: Term, now: Mono) -> Result<(), Denial> {
+    fn is_next_in_queue(&self, from: NodeId, last: Term, now: Mono) -> Result<(), Denial> {
         if let Some(joiner) = self.waiting_joiner(now) {
             return Err(Denial::Joins(joiner));
         }

@@ -302,7 +302,7 @@ fn on_transaction(event: XactEvent::Type) {
                 why
             );
         }
-        // It ends in `acknowledge`.
+        // It ends in `acknowledge_commit`.
         (XactEvent::XACT_EVENT_COMMIT, Transaction::Committing(_)) => {}
         (
             XactEvent::XACT_EVENT_COMMIT

@@ -64,7 +64,7 @@ fn apply_decided(
     change: &MemberChange,
 ) -> anyhow::Result<()> {
     let lost = change.removed.as_ref().filter(|(_, of)| !of.left);
-    let received = lost.and_then(|(lost, _)| last_words(node, *lost));
+    let received = lost.and_then(|(lost, _)| report_last_received(node, *lost));
     let applied = node.cluster.amend_roster(|roster| {
         let follows = roster.lineage.last().copied() == after;
         follows && roster.apply(change)
@@ -91,7 +91,7 @@ fn apply_decided(
 }
 
 /// Up to where the commits of a lost member have arrived: whatever it committed later is gone with it.
-fn last_words(node: &AgentState, lost: NodeId) -> Option<String> {
+fn report_last_received(node: &AgentState, lost: NodeId) -> Option<String> {
     let roster = node.cluster.roster()?;
     let facts = node.server.last_facts()?;
     let own = providers::applied_position(&facts, &roster, lost)?;

@@ -19,7 +19,7 @@ pub async fn explain_and_repair(
         return;
     }
     let treated = if participants.silent().is_empty() {
-        treat_keys(participants, report, repair_mode).await
+        explain_and_repair_keys(participants, report, repair_mode).await
     } else {
         Err(ComparisonFailure(left_out.join("; ")))
     };
@@ -41,7 +41,7 @@ pub async fn repair_batch(
     Ok(rounds?.values().map(|round| round.repaired.len()).sum())
 }
 
-async fn treat_keys(
+async fn explain_and_repair_keys(
     participants: &Participants<'_>,
     report: &mut TableReport,
     repair_mode: RepairMode,

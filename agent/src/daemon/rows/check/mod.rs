@@ -39,7 +39,7 @@ use pgaa_core::status::EdgeRow;
 use pgaa_core::text::count_noun;
 use pgaa_core::time::Mono;
 use pgaa_core::verify::{ComparisonFailure, Key};
-use queue::{by_table, comparable_now, keep_canonical, name_beginnings, with_present_keys};
+use queue::{by_table, comparable_now, keep_canonical, queue_by_key_prefix, with_present_keys};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -141,10 +141,10 @@ fn current_moment(node: &AgentState) -> ReadTime {
 
 /// Checks for as long as this node is a member.
 pub async fn run(node: Arc<RowsContext>) {
-    tokio::join!(repeat_turns(&node), backlog::watch_queue(&node));
+    tokio::join!(check_queue_repeatedly(&node), backlog::watch_queue(&node));
 }
 
-async fn repeat_turns(node: &Arc<RowsContext>) {
+async fn check_queue_repeatedly(node: &Arc<RowsContext>) {
     let mut state = CheckState {
         remembered: false,
         may_have_queued: true,
@@ -228,7 +228,7 @@ async fn run_once(node: &Arc<RowsContext>, state: &mut CheckState) -> anyhow::Re
     let deletes = node
         .postgres
         .rows
-        .name_deletes(may_skip.then_some((node.id(), begun, &progress)))
+        .queue_own_deletes(may_skip.then_some((node.id(), begun, &progress)))
         .await?;
     state.remembered = !deletes.unknown;
     if node.postgres.rows.take_truncated().await {
@@ -359,7 +359,7 @@ async fn track_own_deletes(node: &RowsContext, stage: Stage) -> anyhow::Result<(
 
 /// Has all replicated tables compared as a whole.
 pub async fn enqueue_all_tables(node: &RowsContext, by: QueueReason) -> anyhow::Result<()> {
-    node.postgres.rows.name_all_tables(by).await?;
+    node.postgres.rows.queue_all_tables(by).await?;
     node.rows.notify_queued();
     Ok(())
 }
@@ -433,7 +433,7 @@ async fn check_round(
     let queued = with_present_keys(node, queued).await?;
     let (cut, exact): (Vec<QueuedRow>, Vec<QueuedRow>) =
         queued.into_iter().partition(|one| one.cut);
-    name_beginnings(node, participants, &cut).await?;
+    queue_by_key_prefix(node, participants, &cut).await?;
     let exact = keep_canonical(node, exact).await?;
     let (candidates, began) = (by_table(&exact), node.clocks.mono());
     let mut rounds = check_rows(&MemberRows::new(participants), &candidates, true)

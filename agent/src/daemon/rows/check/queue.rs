@@ -112,7 +112,7 @@ pub(super) async fn keep_canonical(
         .partition(|one| is_right(one) == Some(&one.key));
     let requeued: Vec<QueuedKey> = odd
         .iter()
-        .filter_map(|one| Some(one.row_of_it(is_right(one)?, QueueReason::Conflict)))
+        .filter_map(|one| Some(one.entry_for_key(is_right(one)?, QueueReason::Conflict)))
         .collect();
     node.postgres.rows.enqueue_keys(&requeued).await?;
     node.postgres.rows.settle_queued_keys(&odd).await?;
@@ -120,7 +120,7 @@ pub(super) async fn keep_canonical(
 }
 
 /// Names all rows, on any member, whose keys begin like these, instead of them.
-pub(super) async fn name_beginnings(
+pub(super) async fn queue_by_key_prefix(
     node: &RowsContext,
     participants: &Participants<'_>,
     cut: &[QueuedRow],
@@ -158,7 +158,10 @@ pub async fn queue_differing(
     } else {
         QueueReason::Verify
     };
-    let rows: Vec<QueuedKey> = keys.iter().map(|key| table.row_of_it(key, by)).collect();
+    let rows: Vec<QueuedKey> = keys
+        .iter()
+        .map(|key| table.entry_for_key(key, by))
+        .collect();
     if !rows.is_empty() {
         warn!("{}: {} rows differ", table.table, rows.len());
     }

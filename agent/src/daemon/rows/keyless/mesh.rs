@@ -5,7 +5,7 @@ use crate::daemon::rows::pressure;
 use crate::peer::{CheckAnswer, KeylessAnswer, KeylessCheckRequest, RowCheckRequest};
 use pgaa_core::keyless::{Bucket, BucketQuery, CountRepair, KeylessTable};
 use pgaa_core::rows::{Reason, RowValues};
-use pgaa_core::verify::{ComparisonFailure, rest_after};
+use pgaa_core::verify::{ComparisonFailure, throttle_pause};
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
 
@@ -69,7 +69,7 @@ impl<'a> MemberTable<'a> {
             )));
         }
         if !self.eager && answer.next_page.is_some() {
-            tokio::time::sleep(rest_after(
+            tokio::time::sleep(throttle_pause(
                 clocks.mono().since(began),
                 pressure::of_processors(),
             ))

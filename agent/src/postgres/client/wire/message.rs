@@ -142,7 +142,12 @@ impl RowMessages {
     /// Passes on what has come of rows, without their messages' heads, until `out` holds `most`
     /// bytes. True when more has to come first; false when `out` is full, or a message follows that
     /// is no row.
-    pub(super) fn pass_on(&mut self, have: &mut BytesMut, out: &mut BytesMut, most: usize) -> bool {
+    pub(super) fn forward_rows(
+        &mut self,
+        have: &mut BytesMut,
+        out: &mut BytesMut,
+        most: usize,
+    ) -> bool {
         let mut at = 0;
         let wants_more = loop {
             let rest = have.get(at..).unwrap_or_default();
@@ -184,7 +189,7 @@ mod tests {
             have.extend_from_slice(piece);
             loop {
                 let mut out = BytesMut::new();
-                let wants_more = rows.pass_on(&mut have, &mut out, most);
+                let wants_more = rows.forward_rows(&mut have, &mut out, most);
                 assert!(out.len() <= most);
                 all.extend_from_slice(&out);
                 if wants_more || out.is_empty() {

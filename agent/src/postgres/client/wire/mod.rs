@@ -180,7 +180,7 @@ impl Wire {
     }
 
     /// Waits until the rows of a copy begin, by a statement that was asked.
-    pub(in crate::postgres) async fn copy_begins(&mut self) -> Result<(), WireError> {
+    pub(in crate::postgres) async fn await_copy_start(&mut self) -> Result<(), WireError> {
         loop {
             match self.next().await? {
                 (MessageKind::CopyOut, _) => return Ok(()),
@@ -197,7 +197,7 @@ impl Wire {
     /// when the server has said that these were all.
     pub(in crate::postgres) async fn read_copy_data(&mut self) -> Result<Option<Bytes>, WireError> {
         let mut rows = BytesMut::with_capacity(CHUNK);
-        while self.rows.pass_on(&mut self.have, &mut rows, CHUNK) {
+        while self.rows.forward_rows(&mut self.have, &mut rows, CHUNK) {
             self.read().await?;
         }
         if !rows.is_empty() {

@@ -92,7 +92,7 @@ async fn copy(wanted: NodeId, own_ca: bool, answer: Vec<u8>) -> Result<Vec<u8>, 
     let string = remote.conninfo().unwrap();
     let mut wire = Wire::connect(&parse_keywords(&string), &[("options", "-c jit=off")]).await?;
     wire.send_query("COPY t TO STDOUT").await?;
-    wire.copy_begins().await?;
+    wire.await_copy_start().await?;
     let mut rows = Vec::new();
     while let Some(some) = wire.read_copy_data().await? {
         rows.extend_from_slice(&some);
