@@ -155,6 +155,10 @@ fn a_layer_imports_only_those_below_it() {
     for (tree, absolute, layers) in TREES {
         for (index, layer) in layers.iter().enumerate() {
             for (path, code) in layer_sources(tree, layer) {
+                // Tests may use any layer, in a folder as in `mod tests`.
+                if path.iter().any(|part| part == "tests") {
+                    continue;
+                }
                 let depth = path.components().count() - usize::from(path.ends_with("mod.rs"));
                 let relative = "super::".repeat(depth);
                 let code = code.split("#[cfg(test)]modtests").next().unwrap();
