@@ -316,6 +316,26 @@ mod tests {
     use crate::schema::unreplicated::{Unreplicated, UnreplicatedKind};
 
     #[test]
+    fn an_invalid_index_is_recognised_although_its_excerpt_lacks_the_marker() {
+        use crate::verify::{ObjectDifference, ObjectName, StructureOutcome};
+        let index = |end: &str| ObjectDifference {
+            object: ObjectName {
+                kind: "index".to_owned(),
+                name: "public.long".to_owned(),
+            },
+            held: vec![Some([1, 2]), None],
+            texts: vec![([1, 2], "x".repeat(3_000) + end)],
+        };
+        let outcome = StructureOutcome {
+            unlike: vec![index(" (not valid)"), index("")],
+            ..StructureOutcome::default()
+        };
+        let objects = StructureReport::compared(outcome, |node| node.to_string()).different;
+        assert!(!objects[0].definitions[0].contains("not valid"));
+        assert!(objects[0].is_invalid_index && !objects[1].is_invalid_index);
+    }
+
+    #[test]
     fn equal_rows_have_the_same_letter() {
         let held = vec![Some([1, 2]), None, Some([3, 4]), Some([1, 2])];
         assert_eq!(

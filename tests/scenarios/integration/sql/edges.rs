@@ -302,5 +302,8 @@ async fn hangs(mesh: &Mesh) -> Result<()> {
         );
     }
     ensure!(took < 15_000, "giving up took {took} ms");
-    mesh.look(0).await.map(drop)
+    ensure!(mesh.postgres(0).observer.has_timed_out());
+    mesh.look(0).await?;
+    ensure!(!mesh.postgres(0).observer.has_timed_out());
+    Ok(())
 }

@@ -4,6 +4,7 @@
 mod checked;
 mod edges;
 mod formation;
+mod pool;
 mod reference;
 mod servers;
 
