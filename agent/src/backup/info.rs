@@ -139,7 +139,7 @@ struct WireBackup {
     timestamp: WireTimes,
     lsn: Option<WireLsns>,
     info: WireSizes,
-    /// `null` where nobody has looked.
+    /// It is missing if it wasn't checked.
     error: Option<bool>,
     #[serde(default)]
     annotation: BTreeMap<String, String>,

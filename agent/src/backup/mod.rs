@@ -176,9 +176,8 @@ impl PgBackRest {
             .map(drop)
     }
 
-    /// Takes a backup of this node, at low priority. Ends when it is complete, with what the
-    /// retention lets go removed. Dropping it asks pgBackRest to stop: what it has copied is taken
-    /// up by the next backup.
+    /// Takes a backup of this node, at low priority. Returns when it is complete, and old backups have expired.
+    /// Dropping it asks pgBackRest to stop: what it has copied is taken up by the next backup.
     pub async fn backup(
         &self,
         own: &Stanza,

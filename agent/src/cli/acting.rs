@@ -18,7 +18,7 @@ use std::path::Path;
 use std::time::Duration;
 use zeroize::Zeroizing;
 
-/// Asks for one act and tells how it went.
+/// Sends a command to the agent, and prints its outcome.
 pub async fn run_act(global: &Global, act: Act, output: Output) -> Result<Exit, CommandFailure> {
     let outcome = connect_to_agent(global).await?.act(act).await?;
     print_outcome(&outcome, output)

@@ -11,7 +11,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Everything the agent was told, checked.
+/// All validated settings of the agent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
     /// The settings that the core's decisions depend on.
@@ -168,7 +168,7 @@ pub struct NetworkSettings {
 pub enum NetworkProfile {
     /// Within one site: probe 0.5 s, suspicion 3 s.
     Lan,
-    /// Between sites: probe 1.5 s, suspicion 8 s.
+    /// For several sites: probe 1.5 s, suspicion 8 s.
     Wan,
 }
 

@@ -97,7 +97,7 @@ impl Check<'_> {
             .push(ConfigProblem::new(self.merged.origin(key), key, text));
     }
 
-    /// Required keys that nobody set. One that was set wrongly, or misspelt, has been told of.
+    /// Required keys that nobody set. A wrong or misspelt one was reported already.
     fn check_required(&mut self) {
         // An unreadable file may set anything, so no key is known to be missing.
         if self.problems.iter().any(|problem| problem.key.is_empty()) {

@@ -20,7 +20,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 use tokio::signal::unix::{self, SignalKind, signal};
 
-/// Between two checks for a requested or due restart.
+/// The interval between two checks for a requested or due restart.
 const POLL: Duration = Duration::from_millis(250);
 
 /// Before a failed process is restarted, doubled each time. The agent reverts a failed start within the longest pause.

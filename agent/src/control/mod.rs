@@ -49,7 +49,7 @@ pub trait ControlHost: Send + Sync + 'static {
         request: ComparisonRequest,
     ) -> anyhow::Result<mpsc::Receiver<ComparisonUpdate>>;
 
-    /// The conflicts that this node has met, or why they can't be told.
+    /// This node's conflicts, or why they can't be read.
     async fn conflicts(&self, query: ConflictQuery) -> anyhow::Result<conflicts::ConflictReport>;
 }
 

@@ -20,10 +20,10 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-/// Between two questions to the own source: it hears from its servers no more often.
+/// The interval between two questions to the own source: it hears from its servers no more often.
 const SOURCE_PERIOD: Duration = Duration::from_secs(10);
 
-/// Between two measurements of the others. The drift of two clocks meanwhile is 1 ms.
+/// The interval between two measurements of the others. The drift of two clocks meanwhile is 1 ms.
 const MEASURE_PERIOD: Duration = Duration::from_secs(5);
 
 /// Exchanges in a row with each: the first wakes both ends, the next are quick.
@@ -33,10 +33,10 @@ const BURST: usize = 2;
 /// (2 s), once a period.
 const BURSTS_MAX: usize = 16;
 
-/// Between two measurements while this node waits for clocks.
+/// The interval between two measurements while this node waits for clocks.
 const WAITING_PERIOD: Duration = Duration::from_secs(1);
 
-/// Between two attempts to measure those that were never measured.
+/// The interval between two attempts to measure those that were never measured.
 const UNMEASURED_PERIOD: Duration = Duration::from_millis(50);
 
 /// The interval of the check for a step or a pause. It coincides with the loop, which wakes anyway.

@@ -23,7 +23,7 @@ const HAND_OVER_MAX: Duration = Duration::from_secs(5);
 /// The process.
 pub struct Process {
     runtime: Handle,
-    /// Has it been told to stop?
+    /// Has a stop signal arrived?
     pub stop: watch::Receiver<bool>,
     /// Notified by `SIGHUP`.
     pub hangup: Arc<Notify>,

@@ -298,7 +298,7 @@ impl Demo {
         text
     }
 
-    /// Tells what runs now.
+    /// Prints the running nodes.
     fn print_summary(&self, json: bool) -> Result<()> {
         if json {
             let text = serde_json::to_string_pretty(&self.state.document(&self.directory))?;

@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// How often is looked whether processes are gone.
+/// The interval of the check whether processes have exited.
 const POLL_EVERY: Duration = Duration::from_millis(20);
 
 /// One process, recognisable after its id was used again.

@@ -1,6 +1,6 @@
 //! Finds PostgreSQL's programs and pglogical on this machine.
 //!
-//! Only looks; the demo can't work without both and says which package is missing.
+//! It installs nothing; the demo can't work without both and says which package is missing.
 
 use crate::config::distribution_version;
 use anyhow::{Result, bail};

@@ -106,8 +106,7 @@ pub async fn remove_demo(directory: &DemoDirectory) -> Result<()> {
     directory.remove().await
 }
 
-/// Ends the processes of one node that didn't get to be part of the demo, and lets go of it. Its
-/// files stay until the whole directory goes.
+/// Stops and removes a node that has failed to join the demo. Its files stay until the whole directory goes.
 pub async fn drop_node(
     state: &mut DemoState,
     index: usize,

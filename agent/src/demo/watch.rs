@@ -211,8 +211,8 @@ async fn token_of(socket: &Path) -> Result<Zeroizing<String>> {
         .context(outcome.text)
 }
 
-/// Removes a node that will not come back from the mesh, where it had got that far: the others
-/// would wait for it, and keep what it hasn't received. Tells how that went, as a clause.
+/// Removes a node that will not come back from the mesh, where it had got that far: the others would wait for it, and
+/// keep what it hasn't received. Returns the outcome, as a clause.
 pub async fn remove_member(state: &DemoState, directory: &DemoDirectory, name: &str) -> String {
     for (teller, answer) in fetch_reports(state, directory).await {
         let listed = |report: StatusReport| report.members.iter().any(|row| row.name == name);

@@ -69,7 +69,7 @@ pub struct GossipPorts {
     pub keyring: watch::Receiver<Keyring>,
     /// The incoming commands. When it closes, gossip ends.
     pub commands: mpsc::Receiver<GossipCommand>,
-    /// The state that gossip publishes. The newest counts; nobody has to look in time.
+    /// The state that gossip publishes. Only the newest counts, so readers may be slow.
     pub view: watch::Sender<GossipView>,
     /// The nodes that have newer records.
     pub hints: mpsc::Sender<Hint>,

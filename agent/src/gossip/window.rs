@@ -17,7 +17,7 @@ pub enum Freshness {
     New,
     /// Seen before.
     Seen,
-    /// So far behind that it can't be told.
+    /// The counter is older than the window.
     Old,
 }
 

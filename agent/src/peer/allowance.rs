@@ -10,9 +10,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// For whoever has proved nothing, in bytes. What an agent sends until it has proven a join token
-/// is below 1 KiB; the rest is for a member with an expired certificate, which shall hear why it
-/// is refused.
+/// The allowance of an unauthenticated peer, in bytes. What an agent sends until it has proven a join token is below 1
+/// KiB; the rest is for a member with an expired certificate, which shall hear why it is refused.
 const UNPROVEN_BYTES_MAX: usize = 8 * 1024;
 
 /// The number of bytes that may still be read from a connection.

@@ -1,7 +1,7 @@
 //! Calls to other members. Each has one channel, which is opened on demand, kept alive, and reopened when it breaks or
 //! when this node's certificate changes.
 //!
-//! Must not retry: the loop that calls looks again anyway, and knows better when.
+//! Must not retry: the calling loop does, and knows better when.
 
 use super::ANSWER_BYTES_MAX;
 use super::connect::{ConnectError, connect_tls};

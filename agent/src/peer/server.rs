@@ -140,8 +140,8 @@ impl Service<http::Request<Body>> for Services {
     }
 }
 
-/// Answers without looking at the request. What comes of it is dropped piece by piece: an answer
-/// before its end would break off the call, and a client may then miss why.
+/// Answers without looking at the request. The request's body is read and discarded: an answer before its end would
+/// break off the call, and a client may then miss why.
 fn refuse_unread(
     request: http::Request<Body>,
     status: tonic::Status,

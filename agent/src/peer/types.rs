@@ -192,7 +192,7 @@ pub enum TableCompareRequest {
     Beat,
     /// Tell the heartbeats that have arrived.
     Heartbeats,
-    /// Pieces of the structure behind one of them: of these tables, or of all.
+    /// The next page of schema objects: of these tables, or of all.
     Objects(Vec<String>, Option<ObjectName>),
     /// The definitions of these objects, cut to a number of characters.
     Definitions(Vec<ObjectName>, u32),
@@ -221,9 +221,9 @@ pub enum CompareAnswer {
     Beat(u64),
     /// The newest number of each node.
     Heartbeats(BTreeMap<NodeId, u64>),
-    /// Pieces with their hashes, and whether there are more.
+    /// Objects with their hashes, and whether there are more.
     Objects(ObjectPage),
-    /// Pieces as far as they are there.
+    /// The definitions of the objects that exist.
     Definitions(BTreeMap<ObjectName, Definition>),
     /// Rows that refer to nothing, by foreign key.
     Orphans(Vec<Orphans>),

@@ -1,8 +1,8 @@
 //! Observes the local server.
 //!
-//! Cheap at rest: one pipelined round trip. After a change of a catalog, which the server module counts, a fingerprint of the
-//! catalogs follows. The tables, the settings and whatever else changes seldom are read again when that has changed, and by a
-//! [sweep](pgaa_core::reconcile::sweep). Only looks.
+//! Cheap at rest: one pipelined round trip. After a change of a catalog, which the server module counts, a fingerprint
+//! of the catalogs follows. The tables, the settings and whatever else changes seldom are read again when that has
+//! changed, and by a [sweep](pgaa_core::reconcile::sweep). It changes nothing.
 
 use super::client::purpose::Purpose;
 use super::client::session::ServerAddress;
@@ -35,7 +35,7 @@ use uuid::Uuid;
 /// fingerprint: values of sequences, first rows of tables, lines of configuration files.
 const REREAD: Duration = Duration::from_secs(10);
 
-/// Applications that make tables all the time must not make each look a slow one.
+/// Applications that create tables all the time must not make each observation slow.
 const REREAD_PAUSE: Duration = Duration::from_millis(500);
 
 /// With many tables the slow part takes long. While changes go on, as during a migration, the pause is this many times as

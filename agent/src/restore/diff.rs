@@ -239,9 +239,9 @@ impl Sides<'_> {
         Ok(())
     }
 
-    /// Writes back what a comparison has found: rows that are gone, and with `changed` those that
-    /// have other values. Nothing that has come or changed since it looked is touched. What went
-    /// wrong is noted in the table; what was written before stays written, and is not lost again.
+    /// Writes back what a comparison has found: rows that are gone, and with `changed` those that have other values. A
+    /// row that was written after the comparison is never touched. What went wrong is noted in the table; what was
+    /// written before stays written, and is not lost again.
     pub async fn write_back(&self, found: &mut TableDifferences, changed: bool) {
         let mut written = WrittenRows::default();
         let done = self.write(found, changed, &mut written).await;

@@ -238,7 +238,7 @@ async fn find_damage(
     let (out, err) = (child.stdout.take(), child.stderr.take());
     let (out, err) = tokio::join!(read_beginning(out), read_beginning(err));
     let ended = child.wait().await.with_context(failed)?;
-    // 2: corruption was found (pg_amcheck's manual). Other codes: it could not look.
+    // 2: corruption was found (pg_amcheck's manual). Other codes mean that it could not check.
     match ended.code() {
         Some(0) => Ok(None),
         Some(2) => Ok(Some(out)),

@@ -1,9 +1,9 @@
 //! Decides whether completed WAL is archived or discarded.
 //!
-//! The owner archives; the others let it go, as a server does that has nothing to archive with.
-//! PostgreSQL keeps WAL for as long as archiving fails, until its disk is full. So there is a
-//! bound: beyond it the WAL is let go, which makes a gap in what can be restored, and a full
-//! backup closes it when the repository is back. The database never stops for its backups.
+//! The owner archives, and the others discard it, like a server without an archive. PostgreSQL keeps WAL for as long as
+//! archiving fails, until its disk is full. So there is a bound: beyond it the WAL is discarded, which makes a gap in
+//! what can be restored, and a full backup closes it when the repository is back. The database never stops for its
+//! backups.
 
 use super::BackupPolicy;
 use crate::time::Wall;
@@ -31,7 +31,7 @@ pub struct ArchiverFacts {
     pub waiting: u64,
     /// Since when the one does that waits longest.
     pub waiting_since: Option<Wall>,
-    /// When one was last archived, or let go.
+    /// The time when a segment was last archived or discarded.
     pub archived_at: Option<Wall>,
     /// The last archived segment.
     pub archived: Option<String>,
@@ -63,7 +63,7 @@ impl ArchiverFacts {
         self.waiting > 0 && still_ms >= HANGING_MS
     }
 
-    /// Does WAL wait, though it is let go? That takes no time, once the server does it.
+    /// Is WAL waiting although it should be discarded? That takes no time, once the server does it.
     #[must_use]
     pub fn is_discard_stalled(&self) -> bool {
         self.waiting > 0 && self.library.is_empty() && self.command == DISCARD_COMMAND
@@ -95,12 +95,12 @@ impl ArchiverFacts {
 /// The persistent state of archiving.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Archiving {
-    /// Since when every segment is archived; `None` while they are let go.
+    /// The time since which every segment is archived; `None` while they are discarded.
     pub since: Option<Wall>,
     /// The end of what was archived before that, where something was: noted on the next full
     /// backup.
     pub gap_since: Option<Wall>,
-    /// Was WAL let go because the repository took none?
+    /// Was WAL discarded because the repository took none?
     pub let_go: bool,
     /// Since when it is about to end: the segment that was written then is archived before it does.
     #[serde(default)]
@@ -123,7 +123,7 @@ pub enum ArchivingStep {
     Close,
     /// Archive no more.
     End,
-    /// Let go what waits, and what comes: it is more than may wait.
+    /// Discard the pending and the new WAL, because it exceeds the limit.
     LetGo {
         /// How much waits, bytes.
         waiting_bytes: u64,
@@ -140,9 +140,9 @@ const CLOSING_MS_MAX: i64 = 120_000;
 /// A segment is 16 MB, mostly: a line that takes longer for one can't follow any server.
 const HANGING_MS: i64 = 60_000;
 
-/// How much may wait for the repository, bytes. Half of what a slot might hold back, so that a
-/// peer that is gone and a repository that is gone fit on one disk. `None` where neither the disk
-/// nor the operator says: nothing is let go for what isn't known.
+/// How much may wait for the repository, bytes. Half of what a slot might hold back, so that a peer that is gone and a
+/// repository that is gone fit on one disk. `None` if neither the disk nor the operator gives a limit: then nothing is
+/// discarded.
 #[must_use]
 pub fn waiting_max(
     policy: &BackupPolicy,

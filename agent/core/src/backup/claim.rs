@@ -31,7 +31,7 @@ pub struct BackupClaim {
     pub epoch: u64,
     /// When it was made.
     pub since: Wall,
-    /// Has a full backup been taken under it, so that whoever had it before may stop to archive?
+    /// Has a full backup been taken under this claim, so that the previous owner may stop archiving?
     pub covered: bool,
 }
 

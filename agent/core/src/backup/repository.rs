@@ -20,8 +20,8 @@ pub struct StanzaContents {
     pub backups: Vec<BackupSet>,
     /// The newest segment of its WAL, where there is any.
     pub wal_last: Option<String>,
-    /// Up to when it can be restored, as its node has said; else when the newest segment came there,
-    /// beyond which nothing can. `None` where nobody has looked.
+    /// Up to when it can be restored, as its node has said; else when the newest segment came there, beyond which
+    /// nothing can. It is missing if it wasn't checked.
     pub archived_at: Option<Wall>,
     /// The major version of PostgreSQL that has written it.
     #[serde(default)]
@@ -144,7 +144,7 @@ fn windows_of(contents: &StanzaContents) -> Vec<RestoreWindow> {
     windows
 }
 
-/// The last moment to which a backup leads; `None` where nobody has looked.
+/// The last moment that a backup can reach; `None` if its WAL wasn't listed.
 #[must_use]
 pub fn reach_of(contents: &StanzaContents, backup: &BackupSet) -> Option<Wall> {
     let later = contents.backups.iter();

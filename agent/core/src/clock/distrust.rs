@@ -1,5 +1,5 @@
-//! When two clocks were too far apart: kept, so that conflicts of that time can be told to have
-//! been decided by clocks that could not be trusted.
+//! The periods in which two clocks were too far apart. Conflicts of such a period are marked as decided by untrusted
+//! clocks.
 
 use super::consensus::{MeasuredClock, excessive_skew_us};
 use crate::ids::NodeId;

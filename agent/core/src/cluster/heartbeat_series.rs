@@ -3,7 +3,7 @@
 //! series. Who hears a heartbeat of a series that the record it knows does not tell of, knows an old record: the slot
 //! that it reads may be another one by now, and what comes through it hides a gap.
 //!
-//! Must not know how a heartbeat travels, nor what is made of one whose series nobody has told of.
+//! Must not know how a heartbeat travels, or how one of an unannounced series is treated.
 
 /// The size of a series: enough for one heartbeat a second for 136 years.
 const SERIES_BITS: u32 = 32;

@@ -50,7 +50,7 @@ pub enum JoinPhase {
     Leasing,
     /// Copying structure and rows from the source.
     Copying,
-    /// Following the source alone, which forwards everybody's changes.
+    /// Following only the source, which forwards all nodes' changes.
     CatchingUp,
     /// Handed over to direct streams; slots for every member exist on this node, and the members
     /// subscribe to it.

@@ -51,7 +51,7 @@ pub struct ConflictQuery {
     pub since: Wall,
     /// The table to select: "schema.table", or the table alone.
     pub table: Option<String>,
-    /// Between these two nodes only, by name.
+    /// The names of the two nodes whose conflicts are selected.
     pub pair: Option<(String, String)>,
     /// The maximum number of listed conflicts.
     pub limit: u32,

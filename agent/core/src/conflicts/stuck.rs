@@ -199,8 +199,8 @@ impl StuckEdges {
         self.edges.is_empty()
     }
 
-    /// The findings for `status` on the node `own`. `names` tells what a node is called, `held` how much WAL it holds
-    /// back for this one, in words.
+    /// The findings for `status` on the node `own`. `names` returns a node's name, and `held` describes the WAL that it
+    /// retains for this one.
     #[must_use]
     pub fn findings(
         &self,

@@ -4,7 +4,7 @@
 //! decides who is waited for (`synchronous_standby_names`). A commit must never wait for nodes that don't
 //! confirm, unless the operator wants exactly that (`durability.strict`).
 //!
-//! Must not know how the server is asked or told.
+//! Must not know how the server is queried or configured.
 
 use crate::cluster::record::NodeRecord;
 use crate::cluster::roster::Roster;

@@ -25,7 +25,7 @@ const STAGGER: Duration = Duration::from_secs(2);
 /// How fast the home moves. It depends on how long messages need.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HomePace {
-    /// Between two questions to each member.
+    /// The interval between two questions to each member.
     pub ping_period: Duration,
     /// A member whose last answer is older doesn't answer.
     pub answer_age_max: Duration,
@@ -41,7 +41,7 @@ impl HomePace {
         silent_max: Duration::from_millis(600),
     };
 
-    /// Between sites, where messages may have to be repeated, and where no load balancer asks.
+    /// The pace between sites, where messages may have to be repeated, and where no load balancer asks.
     pub const SLOW: HomePace = HomePace {
         ping_period: Duration::from_millis(1000),
         answer_age_max: Duration::from_millis(4000),

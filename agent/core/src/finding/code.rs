@@ -5,7 +5,7 @@ use std::fmt;
 use std::ops::Deref;
 use strum::{Display, EnumIter, EnumString};
 
-/// What a finding is about.
+/// The subject of a finding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Display, EnumIter, EnumString)]
 #[strum(serialize_all = "snake_case")]
 #[expect(

@@ -11,8 +11,7 @@ use std::time::Duration;
 /// A peer that was heard within this time counts as reachable: longer than a slow round of
 /// hellos with one lost.
 const FRESH: Duration = Duration::from_secs(6);
-/// After this silence a peer is forgotten; a machine that was replaced no longer stands in the
-/// way.
+/// The silence after which a peer is forgotten, so that a replaced machine no longer blocks the founding.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(30);
 /// Addresses that were only mentioned by others are tried for this long after the last mention.
 const RUMOUR_FOR: Duration = Duration::from_secs(60);
@@ -241,7 +240,7 @@ impl FoundingBook {
         known.truncate(KNOWN_MAX);
     }
 
-    /// A peer has let go of its promise.
+    /// Notes that a peer has released its promise.
     pub(super) fn promise_is_over(&mut self, node: NodeId) {
         if let Some(peer) = self.peers.get_mut(&node) {
             peer.hello.promised = None;

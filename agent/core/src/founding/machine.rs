@@ -121,9 +121,9 @@ impl Founding {
         }
     }
 
-    /// Tells what is known of this node by now: data and system identifier once PostgreSQL
-    /// answers, another address, `cluster` once it is durably enrolled. The node, the generation, the
-    /// cluster's name and `bootstrap_expect` stay what they were.
+    /// Updates this node's own facts: data and system identifier once PostgreSQL answers, another address, `cluster`
+    /// once it is durably enrolled. The node, the generation, the cluster's name and `bootstrap_expect` stay what they
+    /// were.
     pub fn set_me(&mut self, hello: Hello) {
         self.me = Hello {
             node: self.me.node,
@@ -155,7 +155,7 @@ impl Founding {
         self.restores && founder.data != DataHeld::Rows
     }
 
-    /// Tells what the seeds resolve to now. A static founding set is what it is.
+    /// Updates the seeds' addresses. A static founding set is what it is.
     pub fn set_resolved(&mut self, seeds: Vec<SocketAddr>) {
         match &self.set {
             FoundingSet::Any => self.resolved = Some(seeds),

@@ -36,7 +36,7 @@ pub(super) enum FoundingObstacle {
     SetMismatch { addresses: usize, expect: u16 },
     /// More machines than a founding of any `bootstrap_expect` is safe with.
     TooMany { machines: usize, expect: u16 },
-    /// A peer was told another `bootstrap_expect`.
+    /// A peer has another `bootstrap_expect`.
     OtherExpect {
         name: String,
         theirs: u16,

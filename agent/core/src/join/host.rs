@@ -107,7 +107,7 @@ pub struct StepRequest {
 /// A step that a member performs for a joiner.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MemberStep {
-    /// Tell what the server is like, and what would be in the way of a join.
+    /// Report the server's facts, and any obstacles to a join.
     Facts,
     /// Make the slot for this subscription of the joiner's; answers with its position.
     CreateSlot {
@@ -201,7 +201,7 @@ impl CallError {
 pub enum Forward {
     /// Only what was written on the provider itself: between ready nodes, always.
     Nothing,
-    /// Everybody's changes: only while a joiner follows its source alone.
+    /// All nodes' changes: only while a joiner follows its source alone.
     All,
 }
 

@@ -147,8 +147,8 @@ impl Lease {
         }
     }
 
-    /// A lease that ran out is still its holder's until it was put away: whoever got it before
-    /// would cover up that slots have to be dropped, and they would hold WAL back for ever.
+    /// An expired lease stays with its holder until the clean-up. Granting it earlier would hide that slots have to be
+    /// dropped, and they would retain WAL for ever.
     fn grant(&self, to: NodeId, now: Wall) -> LeaseVerdict {
         let reason = match self.holder {
             Some(holder) if holder == to => return LeaseVerdict::Granted,

@@ -22,7 +22,7 @@ use std::time::Duration;
 /// How long a lease lasts when it isn't renewed.
 pub(super) const TTL: Duration = Duration::from_secs(15);
 
-/// Between two renewals.
+/// The interval between two renewals.
 const RENEWAL: Duration = Duration::from_secs(3);
 
 /// How often a renewal may fail in a row. Beyond it the lease runs out.
@@ -32,7 +32,7 @@ const FAILURES_MAX: u32 = 3;
 /// starting again, and the lease outlives that.
 const STEP_TRIES: u32 = 12;
 
-/// Between two such tries.
+/// The interval between two such tries.
 const STEP_PAUSE: Duration = Duration::from_millis(700);
 
 /// A joiner's leases: the fencing epoch on each member.
@@ -43,8 +43,8 @@ pub(super) struct HeldLeases {
     sequence: AtomicU64,
 }
 
-/// Gives this node an ordinal of its own, now that every member has told whom it knows. One that it
-/// took in an earlier attempt may have gone to another node, if no member had heard of it by then.
+/// Gives this node an ordinal of its own, now that every member has sent its roster. One that it took in an earlier
+/// attempt may have gone to another node, if no member had heard of it by then.
 fn settle_ordinal<H: JoinHost>(host: &H, free: Ordinal) -> Result<(), JoinFailure> {
     let roster = host.roster()?;
     let lost = match host.ordinal() {

@@ -373,9 +373,8 @@ async fn confirm_hand_over<H: JoinHost>(
     Ok(members)
 }
 
-/// Does this member take part in the mesh, so that a joiner needs an edge with it? Those that are
-/// joining themselves come later, and will then find this node a member. `None` while it can't
-/// be told.
+/// Does this member take part in the mesh, so that a joiner needs an edge with it? Those that are joining themselves
+/// come later, and will then find this node a member. `None` if that can't be determined.
 #[must_use]
 pub fn takes_part(record: &NodeRecord) -> Option<bool> {
     match (record.state, record.phase) {

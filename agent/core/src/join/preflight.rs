@@ -44,7 +44,7 @@ pub struct ServerFacts {
     pub untrusted_code: Vec<String>,
 }
 
-/// One thing in the way of a join.
+/// A problem that blocks a join.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JoinProblem {
     /// The problem's description.
@@ -56,7 +56,7 @@ pub struct JoinProblem {
 /// Copied rows need this much of their size on the source: indexes are rebuilt, and WAL is written meanwhile.
 const ROOM_PERCENT: u64 = 120;
 
-/// Asks every member, and goes on only when nothing is in the way.
+/// Queries every member, and fails if anything blocks the join.
 pub(super) async fn run_preflight<H: JoinHost>(
     host: &H,
     held: &HeldLeases,
@@ -150,7 +150,7 @@ pub(super) async fn try_structure<H: JoinHost>(
     report_problems(host, Vec::from_iter(problem))
 }
 
-/// Tells all of it at once, here and in `status`.
+/// Reports all problems at once, here and in `status`.
 fn report_problems<H: JoinHost>(host: &H, problems: Vec<JoinProblem>) -> Result<(), JoinFailure> {
     host.show(problems.clone());
     if problems.is_empty() {
@@ -179,7 +179,7 @@ pub(super) async fn facts_of<'a, H: JoinHost>(
     }
 }
 
-/// Everything in the way of a join from `source`.
+/// Finds all problems that block a join from `source`.
 #[must_use]
 pub fn find_problems(
     own: &ServerFacts,

@@ -147,7 +147,7 @@ pub struct PostgresFacts {
     pub schema_changes: u64,
     /// Indexes of other nodes that are still to be built. Read after `schema_changes`.
     pub queued_indexes: u32,
-    /// Has a table got another owner here, which the other nodes have not been told of?
+    /// Has a table's owner changed here without being replicated yet?
     pub new_owners: bool,
     /// The pending work on roles.
     pub roles: RoleFacts,

@@ -44,9 +44,9 @@ pub(super) fn lost_database(inputs: &Inputs<'_>) -> Option<String> {
     })
 }
 
-/// Has a member applied more of this node's WAL than there is? What it has applied was flushed
-/// here before, and it said so before this look. While this node isn't ready a member may still
-/// speak of the contents it had before.
+/// Has a member applied more of this node's WAL than there is? The applied changes were flushed here earlier, and the
+/// member reported them before this observation. While this node isn't ready a member may still speak of the contents
+/// it had before.
 fn rollback_seen_by_members(view: &View<'_>) -> Option<RolledBack> {
     if !view.inputs.lifecycle.stage.took_writes() {
         return None;

@@ -105,7 +105,7 @@ pub(super) fn plan_late_links(view: &View<'_>, plan: &mut Plan) {
     }
 }
 
-/// Has the relay brought all that precedes the member's slot? If that slot is gone again, this node resynchronises.
+/// Has the relay delivered all that precedes the member's slot? If that slot is gone again, this node resynchronises.
 fn is_linked(view: &View<'_>, member: &NodeRecord) -> bool {
     let me = view.inputs.me;
     let subscription = subscription_to(view.postgres, view.me(), (member.node, member.epoch));

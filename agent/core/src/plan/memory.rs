@@ -132,7 +132,7 @@ impl Memory {
         }
     }
 
-    /// The own record was published, with this heartbeat in it, from this look.
+    /// Notes that this node's record was published from this observation, with this heartbeat.
     pub fn note_published(&mut self, heartbeat: u64, observed: &Observed) {
         let observation = observed.postgres.known();
         if observation.is_some_and(|facts| facts.epoch.is_some()) {
@@ -257,8 +257,8 @@ impl Memory {
         note_positions(&mut self.unreached, stalled, now);
     }
 
-    /// A server that was away comes back as its machine would: no connection has survived, and
-    /// whoever was kicked in vain all the while must not wait for the next kick.
+    /// Resets the backoff for a server that has returned: no connection has survived, and its subscription must
+    /// reconnect at once.
     fn note_servers(&mut self, roster: &Roster, now: Mono) {
         for (node, record) in &roster.records {
             if record.state == NodeState::Booting {

@@ -1,7 +1,7 @@
 //! The plan: from what is wanted and what is seen to what is done next.
 //!
-//! Level-triggered and pure. Called after every look; a converged mesh has an empty plan. Every
-//! early end says what it waits for, because that is what `status` prints.
+//! Level-triggered and pure. It runs after every observation; a converged mesh has an empty plan. Every early end says
+//! what it waits for, because that is what `status` prints.
 
 mod absence;
 pub mod action;

@@ -1,5 +1,5 @@
-//! Streams that have stopped at another member. Whoever is asked says so: the one whose changes they
-//! are retains its WAL for them, and its operator may be the one who can help.
+//! Streams that have stopped at another member. Every node reports it: the changes' author retains WAL for them, and
+//! its operator may be able to help.
 
 use super::{Plan, View, reach_of};
 use crate::cluster::reachability::Reach;

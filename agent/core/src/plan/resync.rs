@@ -1,5 +1,5 @@
 //! A node with a gap resynchronises automatically when its own changes still go to every member: then nothing is lost
-//! by emptying it. Whether, and what is in the way. How it goes is in [`crate::join`], which proves all of it again.
+//! by emptying it. Also returns the obstacles. How it goes is in [`crate::join`], which proves all of it again.
 
 use super::slots::{SlotView, slot_holders};
 use super::{Inputs, Plan, View, edge_reports};
@@ -21,8 +21,7 @@ pub(super) enum Loss {
     Resyncable,
     /// It can when this is no more so.
     Waits(String),
-    /// A member lacks changes of this node, and this node changes of that member: whoever is
-    /// emptied takes rows with it that nobody else may have.
+    /// This node and a member each lack changes of the other, so emptying either could lose rows.
     BothSides(String),
 }
 

@@ -14,7 +14,7 @@ use std::time::Duration;
 /// its stream.
 pub const SINCE: u32 = 13;
 
-/// Between two attempts to apply what could not be applied.
+/// The interval between two attempts to apply what could not be applied.
 const RETRY: Duration = Duration::from_secs(10);
 
 /// How many problems are named.

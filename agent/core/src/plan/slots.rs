@@ -167,10 +167,9 @@ fn has_returned(view: &View<'_>, subscriber: NodeId) -> bool {
 /// Does the subscriber say that it has no worker, although one sender has served it all the
 /// while? An agent that was restarted has not seen the subscriber go, nor return.
 ///
-/// The subscriber may have connected since it said so: then it says so soon, and within
-/// [`UNREAD_BEFORE_END`]. When its word is late a sender that lives is ended, and the subscriber
-/// connects again; so that this can't go on for ever, each version of its record ends one sender
-/// at most, and the pause doubles.
+/// The subscriber may have connected since it said so: then it says so soon, and within [`UNREAD_BEFORE_END`]. If the
+/// subscriber's record is late, a live sender is ended, and the subscriber connects again; so that this can't go on for
+/// ever, each version of its record ends one sender at most, and the pause doubles.
 fn is_unread(view: &View<'_>, record: &NodeRecord, slot: &str) -> bool {
     let Inputs { now, memory, .. } = *view.inputs;
     let says_so = record

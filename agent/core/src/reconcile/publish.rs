@@ -172,8 +172,8 @@ fn make_record(
     })
 }
 
-/// The newest own heartbeat; the floor of a new series after the first look of this agent, and when
-/// a slot is gone that the last record spoke of.
+/// The newest own heartbeat; the floor of a new series after this agent's first observation, and when a slot of the
+/// last record is gone.
 fn newest_heartbeat(
     inputs: &Inputs<'_>,
     postgres: Option<&PostgresFacts>,

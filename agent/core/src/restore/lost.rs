@@ -48,8 +48,7 @@ pub struct WrittenRows {
     pub inserted: u64,
     /// Rows set to what they were.
     pub updated: u64,
-    /// Rows left alone: there again meanwhile, changed meanwhile, or in the way of another row's
-    /// unique value.
+    /// Rows that were skipped: reinserted or changed meanwhile, or in conflict with another row's unique value.
     pub left: u64,
 }
 

@@ -21,7 +21,7 @@ use thiserror::Error;
 /// least so much.
 const WAL_ROOM_MIN_BYTES: u64 = 256 << 20;
 
-/// To where a database is brought back.
+/// The point to which a database is restored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Target {

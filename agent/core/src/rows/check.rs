@@ -14,8 +14,8 @@ use std::time::Duration;
 
 pub use crate::verify::ComparisonFailure;
 
-/// The number of batches that are read concurrently. For each look a node reads its own deletes from the WAL, and those
-/// at the same moment share one reading.
+/// The number of batches that are read concurrently. For each batch a node reads its own deletes from the WAL, and
+/// concurrent batches share one reading.
 const BATCHES_AT_ONCE: usize = 4;
 
 /// A row's values: the text of each stored column by its name.
@@ -65,7 +65,7 @@ impl ValuePart {
     pub const CHARACTERS: usize = 16 * 1024 * 1024;
 }
 
-/// A version to be made everybody's.
+/// The winning version, which all nodes get.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RightVersion {
     /// The version's stamp, if it is known.
@@ -95,7 +95,7 @@ pub struct Repair {
     pub right: Option<RightVersion>,
     /// Why, for people.
     pub rule: String,
-    /// When the node looked.
+    /// The time when the node read the row.
     pub read_at: ReadTime,
     /// Set if the version that was seen has lost a collision. The node then records it in full, as an incident.
     pub collision: Option<Collision>,
@@ -142,7 +142,7 @@ impl Repair {
         own.eq(rule.bytes().take(COMPARED_BYTES))
     }
 
-    /// How long after the look it may be carried out.
+    /// The time after that reading at which the order expires.
     #[must_use]
     pub fn order_max(&self) -> Duration {
         let right = self.right.as_ref();
@@ -324,7 +324,7 @@ impl Window {
 struct TableCheck<'a> {
     table: &'a str,
     round: CheckedTable,
-    /// The rows that differed at the first look.
+    /// The rows that differed at the first reading.
     unlike: RowStates,
 }
 
@@ -430,7 +430,7 @@ impl CheckedTable {
     }
 }
 
-/// When each node looked, and what it saw.
+/// The time and the result of each node's reading.
 type RowReading = (Vec<ReadTime>, Vec<RowState>);
 
 pub(super) async fn read_rows<H: Rows>(
@@ -494,7 +494,7 @@ impl TableCheck<'_> {
         }
     }
 
-    /// A repair expires some seconds after its look, so each batch is read and repaired before the next one.
+    /// A repair expires some seconds after its reading, so each batch is read and repaired before the next one.
     async fn settle_batches<H: Rows>(
         &mut self,
         host: &H,

@@ -123,7 +123,7 @@ pub fn decode_write(line: &str) -> Result<Option<DecodedRow>, BadLine> {
 /// One value of a line.
 enum DecodedValue {
     Null,
-    /// A large one that is as it was, and isn't told.
+    /// An unchanged TOAST value, which the WAL omits.
     Unchanged,
     Text(String),
 }

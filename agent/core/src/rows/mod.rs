@@ -90,9 +90,9 @@ pub const OLDER_CONFLICTING_ROW: &str = "an older row with the same unique value
 /// Why a row returns to an earlier version.
 pub const UNDONE_UPDATE: &str = "an older update to the unique value of another row";
 
-/// Why a row makes way for another one for a moment: it has let go of the unique value since, and its
-/// newest version follows. By that the two may not be compared: the one that arrives is in nobody's
-/// way. So two rows that have swapped their values come through, too.
+/// The reason for removing a row briefly: this copy is stale, and its newest version no longer has the unique value. By
+/// that the two may not be compared: the one that arrives is in nobody's way. So two rows that have swapped their
+/// values come through, too.
 pub const STALE_CONFLICTING_ROW: &str =
     "an outdated row with the same unique value: its newest version follows";
 
@@ -205,7 +205,7 @@ impl RowsView {
         changed
     }
 
-    /// Takes what a round has brought. Has anything changed?
+    /// Adds a round's results. Has anything changed?
     pub fn conclude_round(&mut self, repaired: usize, mut problems: Vec<String>) -> bool {
         problems.truncate(PROBLEMS_MAX);
         let changed = repaired > 0 || problems != self.problems;

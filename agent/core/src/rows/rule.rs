@@ -15,7 +15,7 @@ use std::fmt;
 pub enum RowResolution {
     /// The same everywhere: nothing.
     Equal,
-    /// The version that the node at this place holds is everybody's.
+    /// The version on the node at this index wins.
     Stays(usize, Reason),
     /// Nobody has it.
     Goes(Reason),

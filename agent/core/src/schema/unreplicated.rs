@@ -91,8 +91,8 @@ impl UnreplicatedKind {
         Self::ALL.into_iter().find(|kind| kind.label() == word)
     }
 
-    /// Does it hold data that nobody compares, and that somebody may take for replicated? What each
-    /// node derives by itself, reads elsewhere, or was told to keep to itself doesn't count.
+    /// Does it hold data that nobody compares, and that somebody may take for replicated? Objects that each node
+    /// derives itself, reads elsewhere, or is configured to exclude don't count.
     #[must_use]
     pub fn holds_data(self) -> bool {
         match self {

@@ -19,7 +19,7 @@ pub struct BackupReport {
     pub waiting_bytes: u64,
     /// Since when the oldest of it waits.
     pub waiting_since: Option<Wall>,
-    /// How much may wait before it is let go, bytes.
+    /// The bytes that may wait before they are discarded.
     pub waiting_bytes_max: Option<u64>,
     /// The backup that the answering node takes.
     pub running: Option<RunningBackup>,

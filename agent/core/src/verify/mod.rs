@@ -79,8 +79,7 @@ pub struct TableOutcome {
     pub rows: u64,
     /// Rows that differ, by key.
     pub different: Vec<Difference>,
-    /// Keys that were different at every look, and each time in another way: they are being
-    /// written to.
+    /// Keys that differed in another way at each reading, because they are being written.
     pub undecided: Vec<Key>,
     /// Was the comparison ended early, because too many rows differ?
     pub cut_short: bool,
@@ -101,7 +100,7 @@ pub fn throttle_pause(worked: Duration, waiting: f64) -> Duration {
     worked.min(REST_MAX).mul_f64(times).min(REST_MAX)
 }
 
-/// How far the comparison of a table has come. Whoever has kept it goes on from there.
+/// How far the comparison of a table has come. A stored one lets a comparison resume.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ComparisonProgress {
     /// Everything up to this key was compared; `None` at the table's beginning.

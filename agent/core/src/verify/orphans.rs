@@ -36,7 +36,7 @@ pub struct OrphansFound {
 }
 
 impl OrphansFound {
-    /// Takes what the node at this place has told of a part of a table.
+    /// Adds the orphans that the node at this index has found in a part of a table.
     pub fn take(&mut self, index: usize, reported: Vec<Orphans>) {
         for one in reported {
             let which = (one.table, one.constraint, one.parent);
@@ -120,12 +120,12 @@ pub struct OrphanRows {
 pub struct OrphansReport {
     /// By table and foreign key.
     pub found: Vec<OrphanRows>,
-    /// Tables that were not looked through, and why.
+    /// Tables that were not searched, and why.
     pub left_out: Vec<String>,
 }
 
 impl OrphansReport {
-    /// Was everything looked through, and nothing found?
+    /// Were all tables searched without a finding?
     #[must_use]
     pub fn is_clean(&self) -> bool {
         self.found.is_empty() && self.left_out.is_empty()

@@ -93,11 +93,11 @@ pub struct StructureReport {
     pub left_out: Vec<String>,
     /// The schema objects that differ.
     pub different: Vec<DifferentObject>,
-    /// How many more pieces differ.
+    /// The number of further objects that differ.
     pub more: usize,
 }
 
-/// A piece of the structure that is not the same on all nodes.
+/// A schema object that differs between nodes.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct DifferentObject {
     /// table, column, index, constraint, privileges and so on.
@@ -123,7 +123,7 @@ pub struct TableReport {
     pub rows: u64,
     /// Rows that are not the same on all nodes.
     pub different: Vec<DifferentRow>,
-    /// Keys of rows that changed at every look.
+    /// Keys of rows that changed at every reading.
     pub undecided: Vec<Vec<String>>,
     /// Was the comparison ended early, because too many rows differ?
     pub cut_short: bool,

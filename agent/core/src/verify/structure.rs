@@ -2,7 +2,7 @@
 //! may lack an index, a column's default or a privilege.
 //!
 //! A change that is being made on one node after the other looks like a difference. So objects that differ are read
-//! again, and count only if two readings agree. Must not know what a piece is, nor how it is read.
+//! again, and count only if two readings agree. Must not know what a schema object is, or how it is read.
 
 use super::{ComparisonFailure, HashesByNode, RowHash};
 use crate::ids::NodeId;
@@ -13,7 +13,7 @@ use std::future::Future;
 /// The maximum number of objects that are read again. With more the databases have nothing to do with one another.
 const QUEUED_KEYS_MAX: usize = 5_000;
 
-/// Pieces whose definitions are fetched and told.
+/// The maximum number of objects whose definitions are reported.
 const REPORTED_MAX: usize = 500;
 
 /// The number of objects that one call reads.
@@ -64,10 +64,10 @@ impl ObjectName {
     }
 }
 
-/// Some of the pieces of a node's database, and whether there are more behind them.
+/// A page of a node's schema objects, and whether more follow.
 pub type ObjectPage = (BTreeMap<ObjectName, RowHash>, bool);
 
-/// A piece on one node.
+/// A schema object's definition on one node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Definition {
     /// The hash of all of it.
@@ -96,7 +96,7 @@ impl ObjectDifference {
 pub trait Structures: Sync {
     /// All of them.
     fn nodes(&self) -> Vec<NodeId>;
-    /// The pieces of a node's database behind one of them, in their order; as many as fit.
+    /// Reads the page of a node's schema objects that follows `after`.
     fn schema_objects(
         &self,
         node: NodeId,
@@ -113,7 +113,7 @@ pub trait Structures: Sync {
     fn rest(&self) -> impl Future<Output = ()> + Send;
 }
 
-/// A piece that is not the same on all nodes.
+/// A schema object that differs between nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObjectDifference {
     /// The object's name.
@@ -183,8 +183,8 @@ async fn compare_among<H: Structures>(
     Ok((reported, more))
 }
 
-/// The pieces that aren't the same everywhere at first sight. All nodes are read side by side, so
-/// that no more than a page of each is held.
+/// The objects that differ at the first reading. All nodes are read side by side, so that no more than a page of each
+/// is held.
 async fn candidate_differences<H: Structures>(
     host: &H,
     nodes: &[NodeId],

@@ -45,7 +45,8 @@ unsafe extern "C-unwind" fn redo_hook(reader: *mut pg_sys::XLogReaderState) {
     }
 }
 
-/// Creates the tablespace's directory, and returns an `xl_tblspc_create_rec` that names it. `None` if the backup has brought it.
+/// Creates the tablespace's directory, and returns an `xl_tblspc_create_rec` that names it. `None` if the backup
+/// includes it.
 fn relocate_tablespace(oid: u32) -> Option<Vec<u8>> {
     let root = ROOT.get()?;
     if Path::new(&format!("pg_tblspc/{oid}")).exists() {

@@ -18,7 +18,7 @@ use std::io::{self, ErrorKind};
 use std::os::fd::AsRawFd;
 use std::os::unix::net::UnixListener;
 
-/// Between two ticks, which do all that no commit waits for; and the same while nothing happens.
+/// The interval between two ticks, which do all that no commit waits for; and the same while nothing happens.
 const TICK_US: u64 = 100_000;
 const IDLE_TICK_US: u64 = 1_000_000;
 
@@ -26,7 +26,7 @@ const IDLE_TICK_US: u64 = 1_000_000;
 /// a wake-up for each.
 const BATCH_US: u64 = 20_000;
 
-/// Between two attempts to connect.
+/// The interval between two attempts to connect.
 const RETRY_US: u64 = 1_000_000;
 
 /// How long it waits for the next worker. pglogical replaces one that has failed within three minutes.
@@ -42,7 +42,7 @@ pub struct Receiver {
     /// Why there is none, and when that was.
     failure: Option<(String, u64)>,
     feed: Option<Feed>,
-    /// Has the worker to be told where the slot starts?
+    /// Does the worker still need the slot's start position?
     is_first_start: bool,
     /// When the process ends unless the stream has a worker.
     deadline: u64,

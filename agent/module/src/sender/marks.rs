@@ -30,7 +30,8 @@ static mut NEXT: *const Methods = std::ptr::null();
 
 thread_local! {
     pub static STREAM: RefCell<Stream> = RefCell::default();
-    /// Between a mark and its commit, and within a part of a running transaction, when all messages pass unchanged.
+    /// Is the stream between a mark and its commit, or within a part of a running transaction? Then all messages pass
+    /// unchanged.
     static IS_IN_TRANSACTION: Cell<bool> = const { Cell::new(false) };
     static HAS_STARTED: Cell<bool> = const { Cell::new(false) };
 }

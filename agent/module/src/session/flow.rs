@@ -16,7 +16,7 @@ const DELAY_MAX_NS: u64 = 5_000_000_000;
 /// Writers may be so far ahead of the limit without a delay.
 const BURST_NS: u64 = 20_000_000;
 
-/// Between two checks for a cancellation.
+/// The interval between two checks for a cancellation.
 const SLICE_MS: u64 = 50;
 
 thread_local! {

@@ -6,7 +6,7 @@ use pgaa_core::verify::{OrphanRows, OrphansReport};
 /// Keys of one foreign key that are shown at most; `-o json` has some more.
 const KEYS_SHOWN: usize = 5;
 
-/// Writes what was found, if anything was; `nodes` are those that were looked through.
+/// Writes the orphans, if any. `nodes` are those that were searched.
 pub fn write_report(page: &mut Page, report: &OrphansReport, nodes: &[String]) {
     if !report.found.is_empty() {
         page.heading(

@@ -3,7 +3,7 @@
 use super::{Align, Page, Table, Tint};
 use pgaa_core::verify::{DifferentObject, StructureReport};
 
-/// Pieces that are shown at most; `-o json` has them all.
+/// The maximum number of shown objects; `-o json` has them all.
 const OBJECTS_SHOWN: usize = 20;
 
 /// Lines of a definition that are shown at most.

@@ -294,7 +294,7 @@ async fn run_diff(
         done = work => done,
         _ = tokio::signal::ctrl_c() => Err(CommandFailure::new(Exit::Degraded, "interrupted")),
     };
-    // The work has let go of it.
+    // The finished work has released it.
     discard_leftovers(settings, &above).await;
     done
 }

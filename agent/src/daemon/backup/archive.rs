@@ -291,7 +291,7 @@ impl BackupKeeper {
         self.node.record_event(EventKind::WalDiscarded, text);
     }
 
-    /// Has the server archive for this stanza, or let its WAL go.
+    /// Makes the server archive into this stanza, or discard its WAL.
     async fn switch_archiving(
         &mut self,
         stanza: Option<&Stanza>,

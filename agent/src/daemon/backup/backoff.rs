@@ -6,7 +6,7 @@ use pgaa_core::backup::BackupKind;
 use pgaa_core::time::Mono;
 use std::time::Duration;
 
-/// Between two attempts of something that failed; each failure doubles it, up to the second.
+/// The interval between two attempts of something that failed; each failure doubles it, up to the second.
 const AGAIN_MIN: Duration = Duration::from_secs(10);
 pub(super) const AGAIN_MAX: Duration = Duration::from_secs(600);
 
@@ -17,7 +17,7 @@ pub(super) struct Backoff {
     pub prepared: bool,
     /// The backup that an operator has asked for, until it was taken.
     pub requested: Option<BackupKind>,
-    /// When the server was told once more what its command is.
+    /// The time when `archive_command` was last set again.
     pub repeated_at: Option<Mono>,
     /// When the segment after a backup is to be archived.
     pub window_due: Option<Mono>,

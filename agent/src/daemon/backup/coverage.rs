@@ -15,7 +15,7 @@ use pgaa_core::time::{Now, Wall};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Between two writes of the coverage. A busy server archives several segments a second.
+/// The interval between two writes of the coverage. A busy server archives several segments a second.
 const STORE_PAUSE: Duration = Duration::from_secs(2);
 
 /// After a write that has failed.

@@ -31,7 +31,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-/// Between two questions whether the repository takes WAL again.
+/// The interval between two questions whether the repository takes WAL again.
 const PROBE: Duration = Duration::from_secs(20);
 
 /// The interval at which the repository is listed: the owner sees retention at work, the others show what there is.
@@ -392,7 +392,7 @@ impl BackupKeeper {
         self.contents_at = None;
     }
 
-    /// The repository takes WAL again after some was let go.
+    /// Resumes archiving after WAL was discarded.
     fn resume_archiving(&mut self) {
         let held = BackupMemory {
             archiving: self.held.archiving.after_outage(),
@@ -432,8 +432,8 @@ impl BackupKeeper {
     }
 }
 
-/// Was it about a segment that the server has removed meanwhile, as it does with WAL that is let go? Then
-/// its failure says nothing of the repository.
+/// Has the server removed the job's segment meanwhile, as it does with discarded WAL? Then its failure says nothing of
+/// the repository.
 fn is_segment_removed(job: &BackupJob) -> bool {
     match job {
         BackupJob::Push(_, segment) => !segment.exists(),

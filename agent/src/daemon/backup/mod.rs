@@ -37,7 +37,7 @@ use pgaa_core::time::{Mono, Now, Wall};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Between two turns.
+/// The interval between two turns.
 const TURN: Duration = Duration::from_secs(1);
 
 /// Keeps the backups of one node.

@@ -18,7 +18,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-/// How often is looked whether one is due, or was made by somebody else.
+/// The interval of the check whether a verification is due, or another process has run one.
 const POLL_EVERY: Duration = Duration::from_secs(5);
 
 /// After so long one is made again at the earliest, whatever the schedule says, or how it went.

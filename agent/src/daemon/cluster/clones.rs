@@ -24,11 +24,11 @@ pub const TWIN: &str = "twin";
 /// asked; longer than three trips over the widest ocean.
 const ANSWER_MAX: Duration = Duration::from_millis(700);
 
-/// How long an agent that has started waits for a member that vouches for it. When none answers
-/// there is nobody to disturb; whoever comes later looks again, at its record.
+/// How long an agent that has started waits for a member that vouches for it. If none answers, no member can be
+/// disturbed, and one that starts later checks this node's record.
 const VOUCH_MAX: Duration = Duration::from_secs(2);
 
-/// Between two rounds of asking.
+/// The interval between two rounds of asking.
 const REQUEST_RETRY: Duration = Duration::from_millis(50);
 
 /// Does `work` while this node may speak for its identity, and never again once it may not.

@@ -21,7 +21,7 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-/// Between two exchanges with a random member.
+/// The interval between two exchanges with a random member.
 const PERIOD: Duration = Duration::from_secs(5);
 
 /// Pushes are bundled: a change that follows another within this time goes with it.

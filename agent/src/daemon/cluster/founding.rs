@@ -24,7 +24,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use uuid::Uuid;
 
-/// Between two ticks that nothing wakes.
+/// The interval between two ticks that nothing wakes.
 const TICK: Duration = Duration::from_millis(100);
 
 /// The interval between a member's ticks. It still announces the cluster to the seeds, whose machines may have been
@@ -34,10 +34,10 @@ const TICK_OF_A_MEMBER: Duration = Duration::from_secs(5);
 /// The interval at which changeable seeds are resolved,
 const RESOLVE_PERIOD: Duration = Duration::from_secs(5);
 
-/// and between two such looks of a member.
+/// The and the same interval for a member.
 const RESOLVE_PERIOD_OF_A_MEMBER: Duration = Duration::from_secs(60);
 
-/// Between two attempts to enrol.
+/// The interval between two attempts to enrol.
 const ENROL_PAUSE: Duration = Duration::from_millis(100);
 
 type Reply = (
@@ -83,7 +83,7 @@ pub async fn run(node: Arc<ClusterContext>) {
     }
 }
 
-/// Keeps what stands in the way for status, and tells it once.
+/// Stores an obstacle for `status`, and logs it once.
 fn note_problem(node: &ClusterContext, error: Option<&anyhow::Error>) {
     let problem = error.map(|error| format!("{error:#}"));
     let changed = node.formation.update_problem(|known| {

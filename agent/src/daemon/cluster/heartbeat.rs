@@ -11,10 +11,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Between two heartbeats of a mesh at rest.
+/// The interval between two heartbeats of a mesh at rest.
 const BEAT: Duration = Duration::from_secs(1);
 
-/// Between two heartbeats while edges are being made: readiness waits for the first to arrive.
+/// The interval between two heartbeats while edges are being made: readiness waits for the first to arrive.
 const BEAT_FORMING: Duration = Duration::from_millis(50);
 
 const COMPACTION: Job = Job::every("compacting the heartbeat table", Duration::from_secs(30));

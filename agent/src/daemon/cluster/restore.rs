@@ -18,10 +18,10 @@ use pgaa_core::restore::found::Role;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Between two checks whether this node is the candidate.
+/// The interval between two checks whether this node is the candidate.
 const PERIOD: Duration = Duration::from_millis(250);
 
-/// Between two readings of a repository that is empty, or in use.
+/// The interval between two readings of a repository that is empty, or in use.
 const REPOSITORY_PERIOD: Duration = Duration::from_secs(3);
 
 /// After a failure, doubled each time. A corrected key or a late package is picked up without a restart.

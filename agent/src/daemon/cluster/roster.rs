@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Between two times that the roster is stored for what was seen of the members.
+/// The interval between two times that the roster is stored for what was seen of the members.
 const ROSTER_PERIOD: Duration = Duration::from_secs(60);
 
 /// Stores what was seen of every member, so that a database that goes back is noticed by an agent

@@ -23,7 +23,7 @@ const HISTORY: Job = Job::every(
 )
 .in_stages(|_| true);
 
-/// Between two expiries of the history that succeed.
+/// The interval between two expiries of the history that succeed.
 const HISTORY_PAUSE: Duration = Duration::from_secs(600);
 
 /// For as long as the agent runs.

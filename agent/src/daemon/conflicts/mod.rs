@@ -31,7 +31,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Between two turns, unless the node is idle. Rows that have collided wait for the next.
+/// The interval between two turns, unless the node is idle. Rows that have collided wait for the next.
 const PERIOD: Duration = Duration::from_millis(500);
 
 /// After a turn has failed.

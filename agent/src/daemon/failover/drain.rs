@@ -157,7 +157,7 @@ pub fn until_restarted(node: &Arc<FailoverContext>, drained: Drained) {
             status.wait_for(down).await.is_ok()
                 && status.wait_for(|report| !down(report)).await.is_ok()
         };
-        // One that was faster than the agent looks is back as well.
+        // A server that restarted between two observations is back as well.
         let _ = timeout(RESTART_MAX, restarted).await;
         drop(drained);
     });

@@ -27,7 +27,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Between two checks while no commit waits for long.
+/// The interval between two checks while no commit waits for long.
 const REST: Duration = Duration::from_secs(1);
 
 /// The interval of that check. Most return within a few milliseconds.
@@ -93,7 +93,7 @@ struct DurabilityKeeper {
     /// Since when the server has had other standbys than it should.
     differs_since: Option<Mono>,
     written_at: Option<Mono>,
-    /// Since when there are too few copies, and whether that was told.
+    /// The time since which there are too few copies, and whether that was reported.
     short: Option<(Mono, bool)>,
     /// How many commits were released.
     released: u64,
@@ -118,8 +118,8 @@ impl DurabilityKeeper {
 
     /// Returns when the next check is due, which is soon when a commit waits for long or the server is reloading.
     ///
-    /// Subscribers confirm what isn't replicated (temporary tables, other databases) only together with the
-    /// next row that is. So a commit that still waits at the second look gets a heartbeat.
+    /// Subscribers confirm what isn't replicated (temporary tables, other databases) only together with the next row
+    /// that is. So a commit that still waits at the second check gets a heartbeat.
     async fn await_next_check(&self) {
         let since = self.node.clocks.mono();
         let mut before = None;

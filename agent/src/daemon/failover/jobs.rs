@@ -12,7 +12,7 @@ const JOB: Job = Job::every(
 )
 .in_stages(|_| true);
 
-/// Between two checks whether the server has a scheduler.
+/// The interval between two checks whether the server has a scheduler.
 const PERIOD_WITHOUT: Duration = Duration::from_secs(4);
 
 /// For how long jobs go on if this agent stops. With `[writes]` they follow the lease instead.

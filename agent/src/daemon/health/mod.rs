@@ -10,7 +10,7 @@ use crate::telemetry::http::HttpHost;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Between two readings of the oldest transaction.
+/// The interval between two readings of the oldest transaction.
 const TRANSACTIONS_PERIOD: Duration = Duration::from_secs(5);
 
 /// Measures the age of the oldest transaction, for as long as the agent runs.

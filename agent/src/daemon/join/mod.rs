@@ -34,7 +34,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Between two attempts.
+/// The interval between two attempts.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// The pause between two attempts to resynchronise.

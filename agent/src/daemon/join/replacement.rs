@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Between two checks whether this node was removed, and between two attempts at the export.
+/// The interval between two checks whether this node was removed, and between two attempts at the export.
 const PERIOD: Duration = Duration::from_secs(1);
 
 /// Has a majority of the members not heard `member` for the time that each is configured with?

@@ -21,7 +21,7 @@ use tokio::time::sleep;
 /// An export has this name until it is complete and on disk.
 const UNFINISHED: &str = "unfinished";
 
-/// Sessions that are ended take a moment to go; a commit may still come of one.
+/// Terminated sessions take a moment to exit, and may still commit.
 const GONE_WITHIN: Duration = Duration::from_secs(30);
 
 /// The next observation shows the change; a server that hangs must not hold everybody's lease.

@@ -42,7 +42,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Between two wakes of pglogical's manager.
+/// The interval between two wakes of pglogical's manager.
 const WAKE_PERIOD: Duration = Duration::from_millis(10);
 
 /// The time that workers get to start before the next observation, while pglogical's manager is woken.

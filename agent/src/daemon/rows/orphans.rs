@@ -1,6 +1,5 @@
-//! Looks through tables on all members for rows that refer to nothing, for an operator: by ranges of the primary key,
-//! with rests between them. Orphans are checked again after a fence. Nothing is done about it: only people know which
-//! is right.
+//! Searches all members' tables for orphans, for an operator: by ranges of the primary key, with rests between them.
+//! Orphans are checked again after a fence. Nothing is done about it: only people know which is right.
 
 use super::participants::Participants;
 use super::survey;
@@ -16,7 +15,7 @@ use tokio::time::sleep;
 /// The number of keys that one call checks again.
 const BATCH: usize = 500;
 
-/// Looks through these tables; with `eager` there are no rests.
+/// Searches these tables; with `eager` there are no pauses.
 pub async fn find_orphans(
     participants: &Participants<'_>,
     tables: &[String],

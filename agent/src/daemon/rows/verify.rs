@@ -23,7 +23,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::sync::mpsc;
 
-/// How much news may wait for a reader who is slow; progress beyond that is not told.
+/// The number of updates that may wait for a slow reader. Further progress updates are dropped.
 const NEWS_MAX: usize = 64;
 
 /// The repair of large objects that differ. `verify` shows the OID first in each key.

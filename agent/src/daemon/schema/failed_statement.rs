@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Between two attempts to write the kept rows.
+/// The interval between two attempts to write the kept rows.
 const RETRY: Duration = Duration::from_secs(5);
 
 /// Has this node resynchronised from the author of a statement that fails here. Returns the author's name; `None` if no

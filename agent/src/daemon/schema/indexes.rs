@@ -9,11 +9,12 @@ use std::pin::pin;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Between two checks for new indexes, and two reports of progress.
+/// The interval between two checks for new indexes, and two reports of progress.
 const PERIOD: Duration = Duration::from_secs(2);
 const JOB: Job = Job::polling("creating other nodes' indexes", PERIOD).in_stages(|_| true);
 
-/// Between the first two attempts, and between later ones at the most: rows of other nodes wait during each.
+/// The interval between the first two attempts, and between later ones at the most: rows of other nodes wait during
+/// each.
 const AFTER_FAILURE: Duration = Duration::from_secs(30);
 const AFTER_FAILURES_MAX: Duration = Duration::from_secs(1800);
 

@@ -167,7 +167,7 @@ impl<'a> LeaseKeeper<'a> {
         })
     }
 
-    /// Looks, does what is to be done, and waits for the next thing to happen.
+    /// Observes the lease, performs the due actions, and waits for the next event.
     async fn run_once(&mut self) -> anyhow::Result<()> {
         // While the end of a transaction was awaited nobody has listened, and without these the lease runs out.
         while let Ok((from, asked, answer)) = self.answers.1.try_recv() {

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Between two checks while a change waits for a lock.
+/// The interval between two checks while a change waits for a lock.
 const PERIOD: Duration = Duration::from_millis(500);
 
 /// For as long as the agent runs.

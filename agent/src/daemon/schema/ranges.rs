@@ -14,7 +14,8 @@ use std::time::Duration;
 
 const JOB: Job = Job::every("giving sequences further values", Duration::from_secs(2));
 
-/// Between two checks of all sequences. A range that moves is reported sooner, so an overlap in two checks is real.
+/// The interval between two checks of all sequences. A range that moves is reported sooner, so an overlap in two checks
+/// is real.
 const CHECK_PERIOD: Duration = Duration::from_secs(5);
 
 /// The maximum number of listed sequences.

@@ -14,7 +14,7 @@ const JOB: Job = Job::polling(
     Duration::from_secs(5),
 );
 
-/// Between two audits of a small schema that doesn't change.
+/// The interval between two audits of a small schema that doesn't change.
 const SWEEP: Duration = Duration::from_secs(60);
 
 /// Gives the tables the triggers that all members can work with.

@@ -124,7 +124,7 @@ pub(super) fn first_hello(settings: &Settings, identity: &Identity) -> Hello {
     }
 }
 
-/// The report before the first look.
+/// The report before the first observation.
 pub(super) fn first_report(
     settings: &Settings,
     identity: &Identity,

@@ -79,8 +79,7 @@ impl TrustState {
         self.notify_tokens_changed();
     }
 
-    /// May this node speak for its identity? Not before a member has looked whether another
-    /// machine does.
+    /// May this node speak for its identity? Not before a member has checked whether another machine does.
     pub fn watch_vouched(&self) -> watch::Receiver<bool> {
         self.vouched.subscribe()
     }

@@ -1,4 +1,4 @@
-//! Between the wire and the types of the program: the only way in, with every field checked.
+//! Converts between the wire and the program's types: the only way in, with every field checked.
 //!
 //! Encoding truncates to the bounds that are checked when decoding, so that a long text of ours never makes a peer
 //! refuse a whole roster.

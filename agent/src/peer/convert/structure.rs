@@ -8,13 +8,13 @@ use pgaa_core::verify::{Definition, ObjectName, ObjectPage, RowHash};
 use pgaa_proto::v1 as wire;
 use std::collections::BTreeMap;
 
-/// Longest kind of a piece, in bytes.
+/// The maximum length of an object's kind, in bytes.
 const KIND_BYTES_MAX: usize = 64;
-/// Longest name of a piece, in bytes: of a function with its arguments.
+/// The maximum length of an object's name, in bytes: that of a function with its arguments.
 const NAME_BYTES_MAX: usize = 2_048;
 /// Longest definition, in bytes.
 const TEXT_BYTES_MAX: usize = 2 * 1024 * 1024;
-/// Most pieces of one page.
+/// The maximum number of objects in a page.
 const OBJECTS_MAX: usize = 50_000;
 
 fn decode_name(object: Option<wire::PieceName>) -> Decoded<ObjectName> {

@@ -31,9 +31,8 @@ impl Archive {
         Ok(facts)
     }
 
-    /// Ends the archive command that runs, if its command line has `word` in it: the server waits for
-    /// it, however long it hangs, before it reads another one from its settings. Says how many
-    /// processes were told.
+    /// Ends the archive command that runs, if its command line has `word` in it: the server waits for it, however long
+    /// it hangs, before it reads another one from its settings. Returns how many processes were signalled.
     pub async fn end_archive_command(&self, word: &str, how: Signal) -> Result<usize, SqlError> {
         let sql = sql!("archiver_process");
         let rows = self.pool.pooled(Purpose::Observe).rows(&sql, &[]).await?;

@@ -238,7 +238,7 @@ pub(in crate::postgres) struct Session {
     unfinished: AtomicUsize,
     is_in_transaction: AtomicBool,
     statements: Mutex<HashMap<&'static str, Statement>>,
-    /// For whoever uses the session next.
+    /// A cache for the session's next user.
     pub(in crate::postgres) cache: tokio::sync::Mutex<Option<Box<dyn Any + Send>>>,
     _in_use: oneshot::Sender<()>,
     /// Ends with the connection.

@@ -28,7 +28,7 @@ pub struct ConflictFilter {
     pub since: Wall,
     /// The table to select.
     pub table: Option<String>,
-    /// Between these nodes.
+    /// The two nodes whose conflicts are selected.
     pub pair: Option<(NodeId, NodeId)>,
     /// This node's name.
     pub me: String,

@@ -18,7 +18,7 @@ use uuid::Uuid;
 /// The interval of the check whether a worker has exited.
 const POLL_PERIOD: Duration = Duration::from_millis(5);
 
-/// How long a worker may take to go after it was told to.
+/// The time that a worker may take to exit.
 const GONE_WITHIN: Duration = Duration::from_secs(30);
 
 /// The age in seconds from which transactions are reported to a joiner, whose slots wait for them.

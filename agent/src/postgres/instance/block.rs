@@ -40,7 +40,7 @@ pub enum BlockError {
 struct BlockSpan {
     /// With its marks.
     whole: Range<usize>,
-    /// Between its marks.
+    /// The span between the markers.
     inner: Range<usize>,
 }
 

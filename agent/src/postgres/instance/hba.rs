@@ -136,7 +136,7 @@ pub fn admits_locally(rest: &[u8], who: HbaSubjects<'_>, os_user: &str) -> bool 
     admits(who.database) && admits("postgres")
 }
 
-/// Is this the line for `role` in `database` on the Unix socket? `None` when it can't be told.
+/// Is this the line for `role` in `database` on the Unix socket? `None` if that can't be determined.
 fn matches_local_login(line: &[Vec<String>], database: &str, role: &str) -> Option<bool> {
     let [kind, databases, roles, ..] = line else {
         return None;

@@ -37,7 +37,7 @@ struct CachedRules {
 /// change in seconds and nanoseconds.
 type Stamp = (u64, u64, u64, i64, i64);
 
-/// `None` where nothing can be told; then nothing counts as unchanged.
+/// `None` if the file can't be inspected; then it counts as changed.
 fn file_stamp(path: &Path) -> Option<Stamp> {
     let found = fs::metadata(path).ok()?;
     Some((

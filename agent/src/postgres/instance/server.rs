@@ -33,7 +33,7 @@ const GRACE: Duration = Duration::from_secs(15);
 /// pg_ctl's log of a start, until the server's own logging takes over.
 pub const START_LOG: &str = "pgaa-start.log";
 
-/// The server didn't do as it was told.
+/// A command to the server has failed.
 #[derive(Debug, Error)]
 pub enum ServerError {
     /// We can't act for the owner of its files.

@@ -51,8 +51,8 @@ const CHURNS: Duration = Duration::from_secs(3);
 pub struct Deletes {
     /// Can they not be read, because the slot isn't there, or was lost?
     pub unknown: bool,
-    /// Rows that were named, and whole tables: those that were emptied, or of which too much was
-    /// deleted to name it row by row, or whose deletes don't tell their primary keys.
+    /// The queued rows, and whole tables: those that were truncated, have too many deletes, or whose deletes lack their
+    /// primary keys.
     pub queued: usize,
     /// Is an application dropping many relations? If so, the WAL has to be read again soon.
     pub churn: bool,
@@ -71,7 +71,7 @@ pub(in crate::postgres) struct DeleteCounters {
     churned: Option<Mono>,
     /// Had a reading too many deletes to queue each?
     truncated: bool,
-    /// The last reading that came to the end of the WAL, and what it has brought.
+    /// The last reading that reached the end of the WAL, and its result.
     finished: Option<(u64, Deletes)>,
 }
 
@@ -136,9 +136,9 @@ impl Rows {
             .is_some_and(|(reading, _)| *reading > fenced)
     }
 
-    /// Names the rows that this node has deleted since it was last asked: with this node, the agent's
-    /// time and the members' progress, only those that may have raced with something; without these
-    /// everything that is on disk is read.
+    /// Queues the rows that this node has deleted since it was last asked: with this node, the agent's time and the
+    /// members' progress, only those that may have raced with something; without these everything that is on disk is
+    /// read.
     pub async fn queue_own_deletes(
         &self,
         at_rest: Option<(NodeId, Mono, &MeshProgress)>,

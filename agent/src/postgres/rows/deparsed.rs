@@ -35,7 +35,7 @@ enum Term<'a> {
 }
 use Term::{Brackets, Parens, Token};
 
-/// Can a piece of this kind (see `sql/structure.sql`) contain expressions?
+/// Can an object of this kind (see `sql/structure.sql`) contain expressions?
 #[must_use]
 pub fn has_expressions(kind: &str) -> bool {
     let kinds = "column constraint function index policy rule statistics table trigger type view";

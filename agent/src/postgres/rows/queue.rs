@@ -1,6 +1,6 @@
 //! The list of rows that may not be the same on all nodes (`pgaa.suspects`).
 //!
-//! Must not know why a row is named, nor what comes of it.
+//! Must not know why a row is queued, or how it is resolved.
 
 use super::Rows;
 use crate::postgres::client::purpose::Purpose;
@@ -72,8 +72,8 @@ impl QueuedRow {
     }
 }
 
-/// Names rows, in whichever transaction the session is in: where they are named for something that
-/// was read, the position behind it is stored in the same one, so that none is forgotten.
+/// Queues rows in the session's current transaction. If they come from a reading, its position is stored in the same
+/// transaction, so that none is lost.
 pub(in crate::postgres) async fn enqueue_keys(
     session: &Session,
     keys: &[QueuedKey],
@@ -120,14 +120,14 @@ impl Rows {
         Ok(())
     }
 
-    /// Names rows.
+    /// Queues rows for comparison.
     pub async fn enqueue_keys(&self, keys: &[QueuedKey]) -> Result<(), SqlError> {
         let session = self.pool.take(Purpose::Queue).await?;
         enqueue_keys(&session, keys).await?;
         Ok(())
     }
 
-    /// The rows that were named first, whole tables behind them; they stay in the list.
+    /// The oldest queued rows, followed by whole tables. They stay in the queue.
     pub async fn queued_rows(&self, count_max: i64) -> Result<Vec<QueuedRow>, SqlError> {
         let sql = sql!("suspects_take");
         let rows = self

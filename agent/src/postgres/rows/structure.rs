@@ -8,8 +8,7 @@ use crate::postgres::client::session::{SqlError, column, sql};
 use pgaa_core::verify::{Definition, ObjectName, ObjectPage};
 use std::collections::BTreeMap;
 
-/// Pieces of a page, and how long their names may be together, in bytes: a message has 4 MiB at
-/// most.
+/// The maximum number of objects in a page, and the total length of their names in bytes: a message has 4 MiB at most.
 const PAGE_MAX: usize = 20_000;
 const PAGE_BYTES_MAX: usize = 2 * 1024 * 1024;
 
@@ -20,8 +19,8 @@ const CHARACTERS_MAX: u32 = 500_000;
 const TEXTS_BYTES_MAX: usize = 3 * 1024 * 1024;
 
 impl Rows {
-    /// The pieces behind one of them, of these tables or, where none is named, of everything; and
-    /// whether there are more.
+    /// Reads the next page of schema objects, of these tables or, where none is named, of everything; and whether there
+    /// are more.
     pub async fn schema_objects(
         &self,
         tables: &[String],

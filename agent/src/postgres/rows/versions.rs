@@ -82,8 +82,8 @@ impl Rows {
             }
         }
         drop(session);
-        // After the rows: a delete that is not in the list yet is one after this look. Batches share one reading for
-        // each fence: a later delete makes the two passes of a check differ.
+        // Read these after the rows: a delete that isn't queued yet has followed this reading. Batches share one
+        // reading for each fence: a later delete makes the two passes of a check differ.
         let is_needless = !needs_deletes && keys.iter().all(|key| rows.contains_key(key));
         let named = if is_needless || keys.len() >= BATCH_MIN && self.has_read_since_fence().await {
             0

@@ -124,7 +124,7 @@ impl Rows {
         rows.iter().map(whole).collect()
     }
 
-    /// Inserts rows, all or none; the keys of those that weren't in the way of another.
+    /// Inserts rows, all or none. Returns the keys of those that met no conflicting row.
     pub async fn write_deleted(&self, table: &str, rows: &[String]) -> Result<Vec<Key>, SqlError> {
         let session = self.pool.open(Purpose::WriteBack).await?;
         let queries = lost_row_queries(&session, table).await?;

@@ -58,7 +58,7 @@ impl MemberChange {
     }
 }
 
-/// The cluster gets a new CA: whoever proves itself by the old one is a stranger.
+/// The cluster gets a new CA, and certificates of the old one become invalid.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyChange {
     /// The fingerprint of the new CA's key.

@@ -45,7 +45,7 @@ pub struct Proposer {
     /// Is it enough when all that answer agree?
     force: bool,
     round: u64,
-    /// Members that others have told of.
+    /// Members that voters have reported.
     also: BTreeSet<NodeId>,
     last_request: Option<VoteRequest>,
 }
@@ -112,7 +112,7 @@ impl Proposer {
         ProposerStep::Request(request)
     }
 
-    /// Takes what the members have answered to the last question; whoever is missing did not.
+    /// Takes the answers to the last request. A missing member has not answered.
     pub fn take(&mut self, answers: &BTreeMap<NodeId, MemberVerdict>) -> ProposerStep {
         let Some(request) = self.last_request.take() else {
             return ProposerStep::Retry;

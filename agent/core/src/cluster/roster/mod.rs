@@ -293,7 +293,7 @@ impl Roster {
         true
     }
 
-    /// Takes over new keys, and forgets whoever has no place under them.
+    /// Adopts new keys, and forgets the nodes that they don't list.
     fn take_keys(&mut self, keys: Option<KeyChange>) {
         self.keys = keys;
         let kept = self

@@ -22,7 +22,7 @@ pub enum Phase {
 /// The lease as a node's own server has it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ServerLease {
-    /// The highest term that it was told of since it started.
+    /// The highest term that the server has received since it started.
     pub term: u64,
     /// The phase of that term.
     pub phase: Phase,

@@ -22,7 +22,7 @@ use std::time::Duration;
 /// How long a lease lasts. It depends on how long messages need.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LeasePace {
-    /// Between two renewals.
+    /// The interval between two renewals.
     pub period: Duration,
     /// How long one renewal lasts.
     pub length: Duration,
@@ -35,7 +35,7 @@ impl LeasePace {
         length: Duration::from_secs(2),
     };
 
-    /// Between sites.
+    /// The timing between sites.
     pub const WAN: LeasePace = LeasePace {
         period: Duration::from_secs(1),
         length: Duration::from_secs(6),
@@ -45,7 +45,7 @@ impl LeasePace {
 /// The last renewal of an agent that stops: it covers the agent's restart.
 pub const RESTART_LEASE: Duration = Duration::from_secs(10);
 
-/// Between two attempts at what should succeed in a moment.
+/// The interval between two attempts at what should succeed in a moment.
 const RETRY: Duration = Duration::from_millis(10);
 
 /// How long the server stays in a phase that the agent should leave soon.

@@ -1,6 +1,7 @@
 //! When a node asks for the lease, keeps it and gives it back.
 //!
-//! The shell tells what it observes, carries out each [`LeaseAction`], and calls again at [`LeaseClaim::next_wake`].
+//! The shell passes in its observations, carries out each [`LeaseAction`], and calls again at
+//! [`LeaseClaim::next_wake`].
 
 use super::{Denial, HOLD, RequestKind, SchemaRequest, SchemaResponse, Term};
 use crate::ids::{NodeId, Ordinal};
@@ -9,7 +10,7 @@ use crate::time::Mono;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Between two renewals.
+/// The interval between two renewals.
 const RENEWAL: Duration = Duration::from_secs(2);
 
 /// The lease is kept for so long after its last use: the next transaction of a migration finds it.
@@ -22,7 +23,7 @@ const ROUND: Duration = Duration::from_secs(1);
 /// from the lease meanwhile.
 const MARK_WAIT: Duration = Duration::from_secs(1);
 
-/// Between two questions while others have the lease: it doubles from the first to the second.
+/// The interval between two questions while others have the lease: it doubles from the first to the second.
 const RETRY: Duration = Duration::from_millis(20);
 const RETRY_MAX: Duration = Duration::from_millis(320);
 
@@ -530,7 +531,7 @@ fn renew_or_end(
     (deeds, false)
 }
 
-/// Why a question has brought no majority.
+/// The reason why a request has won no majority.
 fn find_obstacle(pending: &PendingRequest, voters: &LeaseVoters<'_>) -> Option<LeaseObstacle> {
     let denials = || pending.answers.values().filter_map(|answer| answer.denial);
     let joins = denials().find_map(|denial| match denial {

@@ -12,7 +12,7 @@ use std::cell::Cell;
 use std::ffi::{CString, c_int};
 use std::ptr::null_mut;
 
-/// Between two checks of another process.
+/// The interval between two checks of another process.
 const PAUSE_MS: u32 = 5;
 
 /// How long a worker waits for its origin, for a free process, and for a receiver that starts.

@@ -13,7 +13,7 @@ use std::cell::Cell;
 use std::ffi::CStr;
 
 thread_local! {
-    /// The origin of this worker's subscription, once its stream has brought a mark.
+    /// The origin of this worker's subscription, once a mark has arrived.
     static PROVIDER: Cell<Option<u16>> = const { Cell::new(None) };
 }
 

@@ -16,7 +16,7 @@ const PROCESSES_MAX: usize = 64;
 /// The number of `max_worker_processes` that stay free for pglogical's own processes and for parallel queries.
 const RESERVED_PROCESSES: usize = 12;
 
-/// Between two attempts to start a process.
+/// The interval between two attempts to start a process.
 const START_EVERY_US: u64 = 20_000;
 
 /// Another process starts when so many jobs wait for each that runs.

@@ -26,7 +26,7 @@ use tokio::time::{sleep, timeout};
 /// The code with which a member refuses a request of a node with another `[writes]` setting.
 pub(super) const OTHER_MODE: &str = "other_mode";
 
-/// Between two checks whether transactions have ended.
+/// The interval between two checks whether transactions have ended.
 const WRITERS_PERIOD: Duration = Duration::from_millis(5);
 
 pub(in crate::daemon::failover) struct LeaseHost<'a> {

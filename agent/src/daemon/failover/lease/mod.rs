@@ -25,7 +25,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// Between two readings of the home's sequences.
+/// The interval between two readings of the home's sequences.
 const SEQUENCES_PERIOD: Duration = Duration::from_secs(1);
 
 /// How long a move may take beyond `network.drain_s`.

@@ -54,10 +54,10 @@ const CHURN: Duration = Duration::from_millis(500);
 /// How often the database is polled until it is prepared: the slot for deletes must exist before the first delete.
 const BEFORE: Duration = Duration::from_millis(50);
 
-/// Between two rounds while rows are open.
+/// The interval between two rounds while rows are open.
 const SOON: Duration = Duration::from_millis(200);
 
-/// Between two rounds while all that is open waits for people.
+/// The interval between two rounds while all that is open waits for people.
 const FOR_PEOPLE: Duration = Duration::from_secs(5);
 
 /// After a failure.
@@ -92,7 +92,7 @@ pub async fn answer_request(
     let needs_deletes = !matches!(request, RowCheckRequest::Versions(_));
     Ok(match request {
         RowCheckRequest::States(keys) | RowCheckRequest::Versions(keys) => {
-            // Before the look: what is ordered by it is valid from then on.
+            // Take the time before the reading: its repairs are valid from then on.
             let (read_at, senders) = (
                 current_moment(node),
                 origins::read_and_store(node, &sql.conflicts).await?,
@@ -423,7 +423,7 @@ fn trailing_removed_node(node: &AgentState) -> Option<String> {
     node.cluster.with_roster(trails).flatten()
 }
 
-/// Checks rows that were named.
+/// Checks queued rows.
 async fn check_round(
     node: &Arc<RowsContext>,
     participants: &Participants<'_>,
@@ -457,7 +457,7 @@ fn to_error(failure: ComparisonFailure) -> anyhow::Error {
     anyhow::anyhow!("{failure}")
 }
 
-/// Takes what is equal from the list, and tells what was repaired.
+/// Dequeues the equal rows, and reports the repairs.
 async fn conclude_round(
     participants: &Participants<'_>,
     checked: Vec<QueuedRow>,

@@ -16,7 +16,7 @@ use pgaa_core::finding::FindingCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Between two checks for work.
+/// The interval between two checks for work.
 const PERIOD: Duration = Duration::from_secs(1);
 
 /// Precedes a comparison: a change that has arrived must count like any other.

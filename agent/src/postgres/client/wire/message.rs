@@ -139,9 +139,8 @@ pub(super) struct RowMessages {
 }
 
 impl RowMessages {
-    /// Passes on what has come of rows, without their messages' heads, until `out` holds `most`
-    /// bytes. True when more has to come first; false when `out` is full, or a message follows that
-    /// is no row.
+    /// Forwards the received row data, without message headers, until `out` holds `most` bytes. True when more has to
+    /// come first; false when `out` is full, or a message follows that is no row.
     pub(super) fn forward_rows(
         &mut self,
         have: &mut BytesMut,

@@ -150,8 +150,8 @@ pub struct SettingInputs<'a> {
     pub confirms_stored: bool,
     /// The assignments in the operator's files.
     pub foreign: &'a BTreeMap<String, Assigned>,
-    /// The `max_slot_wal_keep_size` that was written before, bytes: it stays while it is near
-    /// enough, for the free bytes of a disk differ at every look.
+    /// The previously written `max_slot_wal_keep_size`, in bytes. It stays while it is close enough, because the free
+    /// space always varies.
     pub backstop_bytes: Option<u64>,
 }
 
