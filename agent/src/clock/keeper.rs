@@ -109,7 +109,7 @@ impl TimeDaemon {
     fn is_installed(&self, root: &Path) -> bool {
         let mut places = UNITS
             .iter()
-            .map(|address| root.join(address).join(self.unit));
+            .map(|directory| root.join(directory).join(self.unit));
         let masked = |path: &PathBuf| fs::read_link(path).is_ok_and(|to| to == *"/dev/null");
         !places.clone().any(|path| masked(&path)) && places.any(|path| is_there(&path))
     }
@@ -117,7 +117,7 @@ impl TimeDaemon {
     fn is_enabled(&self, root: &Path) -> bool {
         let places = UNITS
             .iter()
-            .filter_map(|address| fs::read_dir(root.join(address)).ok());
+            .filter_map(|directory| fs::read_dir(root.join(directory)).ok());
         let directories = places
             .flatten()
             .filter_map(|entry| Some(entry.ok()?.path()));

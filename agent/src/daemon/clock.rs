@@ -247,12 +247,12 @@ mod tests {
         NodeId(Uuid::from_u128(number as u128 + 1))
     }
 
-    async fn reported(of: NodeId, told: UnboundedSender<NodeId>) {
-        told.send(of).unwrap();
+    async fn notify_measured(of: NodeId, sender: UnboundedSender<NodeId>) {
+        sender.send(of).unwrap();
     }
 
-    async fn next(told: &mut UnboundedReceiver<NodeId>) -> Option<NodeId> {
-        timeout(Duration::from_millis(200), told.recv())
+    async fn next(receiver: &mut UnboundedReceiver<NodeId>) -> Option<NodeId> {
+        timeout(Duration::from_millis(200), receiver.recv())
             .await
             .ok()?
     }
@@ -263,12 +263,12 @@ mod tests {
         let (tell, mut hear) = unbounded_channel();
         bursts.begin(node(0), std::future::pending());
         for _ in 0..3 {
-            bursts.begin(node(1), reported(node(1), tell.clone()));
+            bursts.begin(node(1), notify_measured(node(1), tell.clone()));
             assert_eq!(next(&mut hear).await, Some(node(1)));
             // Its place is free again once the task has gone on.
             tokio::task::yield_now().await;
         }
-        bursts.begin(node(0), reported(node(0), tell));
+        bursts.begin(node(0), notify_measured(node(0), tell));
         assert_eq!(next(&mut hear).await, None, "it was asked twice at once");
     }
 
@@ -281,7 +281,7 @@ mod tests {
         for number in 1..BURSTS_MAX {
             bursts.begin(node(number), std::future::pending());
         }
-        bursts.begin(node(99), reported(node(99), tell));
+        bursts.begin(node(99), notify_measured(node(99), tell));
         assert_eq!(next(&mut hear).await, None, "there was a place too many");
         release.send(()).unwrap();
         assert_eq!(next(&mut hear).await, Some(node(99)));

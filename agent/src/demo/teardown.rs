@@ -55,14 +55,14 @@ pub async fn stop_nodes(
     terminate_processes(|| found().0, || found().1, Signal::SIGQUIT, SERVER_TIMEOUT).await
 }
 
-/// Sends `signal` to what `told` finds, waits for all that `gone` finds, and kills the rest.
+/// Sends `signal` to what `signalled` finds, waits for all that `gone` finds, and kills the rest.
 async fn terminate_processes(
-    told: impl Fn() -> BTreeSet<ProcessIdentity>,
+    signalled: impl Fn() -> BTreeSet<ProcessIdentity>,
     gone: impl Fn() -> BTreeSet<ProcessIdentity>,
     signal: Signal,
     time_limit: Duration,
 ) -> Result<()> {
-    for mark in told() {
+    for mark in signalled() {
         mark.signal(signal)?;
     }
     for mark in await_end(&gone, time_limit).await {

@@ -86,11 +86,11 @@ impl Program {
         }
         // The error for a wrong word lists the right ones.
         let errors = String::from_utf8(check.output().unwrap().stderr).unwrap();
-        for (address, words) in errors
+        for (location, words) in errors
             .lines()
             .filter_map(|line| line.split_once(": must be one of "))
         {
-            let key = address.rsplit(' ').next().unwrap();
+            let key = location.rsplit(' ').next().unwrap();
             let words = words
                 .split('"')
                 .filter(|word| !word.contains([' ', '?']) && !word.is_empty());

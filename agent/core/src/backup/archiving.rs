@@ -84,11 +84,11 @@ impl ArchiverFacts {
         } else {
             "archive_library"
         };
-        let address = match self.place.as_str() {
+        let location = match self.place.as_str() {
             "" => String::new(),
-            address => format!(" at {address}"),
+            location => format!(" at {location}"),
         };
-        Some(format!("{name} is set{address}, and stays as it is"))
+        Some(format!("{name} is set{location}, and stays as it is"))
     }
 }
 

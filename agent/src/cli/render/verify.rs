@@ -60,10 +60,12 @@ pub fn write_report(page: &mut Page, report: &ComparisonReport) {
         orphans::write_advice(page, found);
     }
     if report.finding() == ComparisonResult::Different {
-        let reported = report.tables.iter().flat_map(|table| &table.different);
+        let has_resolutions = report.tables.iter().flat_map(|table| &table.different);
         write_advice(
             page,
-            reported.into_iter().any(|row| row.resolution.is_some()),
+            has_resolutions
+                .into_iter()
+                .any(|row| row.resolution.is_some()),
         );
     }
 }
@@ -155,9 +157,9 @@ fn write_details(page: &mut Page, report: &ComparisonReport, table: &TableReport
 }
 
 /// Writes the commands that repair the rows, and that preview the repair.
-fn write_advice(page: &mut Page, reported: bool) {
+fn write_advice(page: &mut Page, has_resolutions: bool) {
     page.gap();
-    let (text, command) = if reported {
+    let (text, command) = if has_resolutions {
         (
             "the nodes hold different rows. To give all nodes the versions that are right; what was \
              there before is kept in pgaa.repairs:",

@@ -17,10 +17,10 @@ pub async fn verify_backups(
     output: Output,
 ) -> Result<Exit, CommandFailure> {
     let above = scratch.unwrap_or_else(|| scratch_root(settings));
-    let mut reported = print_progress;
+    let mut on_progress = print_progress;
     // The next run removes what an interruption leaves.
     let proof = tokio::select! {
-        proof = proof::prove_backups(settings, &above, &mut reported) => proof?,
+        proof = proof::prove_backups(settings, &above, &mut on_progress) => proof?,
         _ = tokio::signal::ctrl_c() => {
             crate::restore::discard_leftovers(settings, &above).await;
             return Err(CommandFailure::new(Exit::Degraded, "interrupted"));

@@ -34,9 +34,9 @@ pub async fn build_report(
         me: node.settings.node.name.to_string(),
         limit: query.limit.min(SINGLE_MAX),
     };
-    let reported = node.postgres.conflicts.conflicts(&wanted).await?;
+    let summary = node.postgres.conflicts.conflicts(&wanted).await?;
     let list = |of: &str| -> Vec<HotSpot> {
-        let of = reported.hot.iter().filter(|(kind, _)| kind == of);
+        let of = summary.hot.iter().filter(|(kind, _)| kind == of);
         of.map(|(_, hot)| hot.clone()).collect()
     };
     let mut report = ConflictReport {
@@ -44,11 +44,11 @@ pub async fn build_report(
         node: wanted.me.clone(),
         at: node.clocks.wall(),
         since: query.since,
-        counts: reported.counts,
+        counts: summary.counts,
         tables: list("table"),
         keys: list("key"),
         pairs: list("pair"),
-        conflicts: reported.single,
+        conflicts: summary.single,
         advice: Vec::new(),
         suggestions: node.postgres.conflicts.merge_suggestions(&wanted).await?,
         off: node.conflicts.report().off.clone(),

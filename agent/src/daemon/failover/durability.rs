@@ -89,7 +89,7 @@ struct DurabilityKeeper {
     was_waived: bool,
     confirmations: Confirmations,
     /// Commits that block an apply worker, and since when.
-    resync_obstacle: BTreeMap<WaitingCommit, Mono>,
+    blocking_commits: BTreeMap<WaitingCommit, Mono>,
     /// Since when the server has had other standbys than it should.
     differs_since: Option<Mono>,
     written_at: Option<Mono>,
@@ -108,7 +108,7 @@ impl DurabilityKeeper {
             policy,
             floor: FloorKeeper::default(),
             confirmations: Confirmations::default(),
-            resync_obstacle: BTreeMap::new(),
+            blocking_commits: BTreeMap::new(),
             differs_since: None,
             written_at: None,
             short: None,
@@ -323,10 +323,10 @@ impl DurabilityKeeper {
         waits: &CommitWaits,
         now: Mono,
     ) -> anyhow::Result<()> {
-        self.resync_obstacle
-            .retain(|commit, _| waits.resync_obstacle.contains(commit));
-        for commit in &waits.resync_obstacle {
-            let since = *self.resync_obstacle.entry(*commit).or_insert(now);
+        self.blocking_commits
+            .retain(|commit, _| waits.blocking_commits.contains(commit));
+        for commit in &waits.blocking_commits {
+            let since = *self.blocking_commits.entry(*commit).or_insert(now);
             if now.since(since) < IN_THE_WAY_MAX {
                 continue;
             }

@@ -195,7 +195,7 @@ impl Reconciler {
             return IDLE_INTERVAL;
         }
         self.sync_roles(&observation).await;
-        let outcome = self.apply_decided(&plan, &observation.dsns).await;
+        let outcome = self.execute_plan(&plan, &observation.dsns).await;
         self.note_outcome(&observation, &outcome);
         let started = enabled_subscriptions(&outcome.done);
         if !started.is_empty() {
@@ -265,7 +265,7 @@ impl Reconciler {
     /// Carries the plan out. pglogical's manager sleeps for up to a second, with its node locked,
     /// when it has looked too early for a worker that it started; enabling the next subscription
     /// would wait for that. So it is woken all the while.
-    async fn apply_decided(&self, plan: &Plan, dsns: &Dsns) -> PlanOutcome {
+    async fn execute_plan(&self, plan: &Plan, dsns: &Dsns) -> PlanOutcome {
         let names = enabled_subscriptions(&plan.actions);
         let acting = act::perform_actions(&self.node, &plan.actions, dsns);
         if names.is_empty() {

@@ -54,7 +54,7 @@ pub struct MemberTables<'a> {
     /// The table's local shape.
     pub shape: Mutex<Option<i64>>,
     rested: Mutex<Mono>,
-    reported: Mutex<Option<Mono>>,
+    reported_at: Mutex<Option<Mono>>,
     /// Keeps how far it has come, by what the table looks like.
     note: &'a (dyn Fn(i64, &ComparisonProgress) + Sync),
 }
@@ -78,7 +78,7 @@ impl<'a> MemberTables<'a> {
             progress,
             shape: Mutex::new(None),
             rested: Mutex::new(node.clocks.mono()),
-            reported: Mutex::new(None),
+            reported_at: Mutex::new(None),
             note,
         }
     }
@@ -93,11 +93,11 @@ impl<'a> MemberTables<'a> {
             return;
         };
         let now = self.node.clocks.mono();
-        let mut reported = self.reported.lock();
-        if reported.is_some_and(|reported| now.since(reported) < REPORT_PERIOD) {
+        let mut reported_at = self.reported_at.lock();
+        if reported_at.is_some_and(|reported_at| now.since(reported_at) < REPORT_PERIOD) {
             return;
         }
-        *reported = Some(now);
+        *reported_at = Some(now);
         let drained = self.drained.load(Ordering::Relaxed);
         // A slow reader gets fewer progress lines.
         let _ = news.try_send(ComparisonUpdate::Progress {

@@ -102,7 +102,7 @@ struct LeaseKeeper<'a> {
     /// See [`catch_up`].
     missed: Option<u64>,
     bell: Option<LeaseListener>,
-    reported: Option<Mono>,
+    reported_at: Option<Mono>,
     answers: (mpsc::Sender<VoteReply>, mpsc::Receiver<VoteReply>),
 }
 
@@ -162,7 +162,7 @@ impl<'a> LeaseKeeper<'a> {
             opened: observation.last,
             missed: None,
             bell: None,
-            reported: None,
+            reported_at: None,
             answers: mpsc::channel(64),
         })
     }
@@ -323,19 +323,19 @@ impl<'a> LeaseKeeper<'a> {
         let obstacle = self.claim.obstacle().filter(|_| self.observation.waiting);
         node.schema.votes.obstacle.send_replace(obstacle.cloned());
         if self
-            .reported
-            .is_some_and(|reported| now.since(reported) < REPORT_PERIOD)
+            .reported_at
+            .is_some_and(|reported_at| now.since(reported_at) < REPORT_PERIOD)
         {
             return Ok(());
         }
         if self.claim.held_term().is_some() {
-            self.reported = Some(now);
+            self.reported_at = Some(now);
             node.schema
                 .votes
                 .set_users(node.postgres.ddl.schema_lease_users().await?);
         }
         if let (Some(obstacle), Some(roster)) = (obstacle, node.cluster.roster()) {
-            self.reported = Some(now);
+            self.reported_at = Some(now);
             let text = in_words(obstacle, &roster);
             node.postgres.ddl.note_schema_obstacle(&text).await?;
         }

@@ -39,17 +39,17 @@ impl Archive {
         let archiver = rows.first().map(|row| scalar::<i32>(sql.name, row));
         let archiver = archiver.transpose()?;
         // Only what the archiver has started, and what a shell between them has.
-        let mut reported = 0;
+        let mut signalled = 0;
         let children = archiver.map(children_of).unwrap_or_default();
         let below: Vec<i32> = children.iter().copied().flat_map(children_of).collect();
         for pid in below.into_iter().chain(children) {
             let line = fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
             // One that has ended by itself meanwhile is what is wanted.
             if line.contains(word) && kill(Pid::from_raw(pid), how).is_ok() {
-                reported += 1;
+                signalled += 1;
             }
         }
-        Ok(reported)
+        Ok(signalled)
     }
 }
 

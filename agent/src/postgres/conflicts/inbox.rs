@@ -114,9 +114,9 @@ impl Conflicts {
         let row = session.row(&sql, &[&context, &BATCH]).await?;
         let count = |name| column::<i64>(sql.name, &row, name);
         let had_gap = column(sql.name, &row, "had_gap")?;
-        let candidates: Option<&str> = column(sql.name, &row, "queued_keys")?;
-        if let Some(candidates) = candidates {
-            queue::enqueue_json(&session, candidates).await?;
+        let queued_keys: Option<&str> = column(sql.name, &row, "queued_keys")?;
+        if let Some(queued_keys) = queued_keys {
+            queue::enqueue_json(&session, queued_keys).await?;
         }
         let skipped: Vec<&str> = column(sql.name, &row, "skipped")?;
         for (rows, origin) in
@@ -135,7 +135,7 @@ impl Conflicts {
         Ok(InboxBatch {
             is_full: count("entries")? == BATCH,
             conflicts: count("conflicts")?.unsigned_abs(),
-            has_queued: had_gap || candidates.is_some(),
+            has_queued: had_gap || queued_keys.is_some(),
             has_undecided: count("undecided")? > 0,
             had_gap,
             refused: column(sql.name, &row, "refused")?,

@@ -242,8 +242,8 @@ fn describe_source(row: &SettingRow, files: &[FileRow]) -> String {
         return match last {
             Some(line) => {
                 let value = line.setting.as_deref().unwrap_or_default();
-                let address = describe_location(&line.sourcefile, line.sourceline);
-                format!("before the restart that '{value}' ({address}) waits for")
+                let location = describe_location(&line.sourcefile, line.sourceline);
+                format!("before the restart that '{value}' ({location}) waits for")
             }
             None => "before the restart that the new value waits for".to_owned(),
         };

@@ -175,7 +175,7 @@ impl<'a> Trial<'a> {
     /// In one line, without the stand-in's name.
     fn messages(&self, printed: &str, is_wanted: impl Fn(&str) -> bool) -> String {
         let own = self.directory.path().to_string_lossy();
-        let address = format!(" in file \"{own}/trial.conf\"");
+        let location = format!(" in file \"{own}/trial.conf\"");
         let is_news = |line: &&str| {
             is_wanted(line)
                 && !["contains errors", "skipping missing"]
@@ -184,7 +184,7 @@ impl<'a> Trial<'a> {
         };
         let message = |line: &str| {
             let text = line.split_once(":  ").map_or(line, |(_, text)| text);
-            let text = text.split_once(&address).map_or(text, |(text, _)| text);
+            let text = text.split_once(&location).map_or(text, |(text, _)| text);
             text.trim_end_matches('.')
                 .replace(&*own, &self.settings.postgres.data_dir.to_string_lossy())
         };

@@ -87,7 +87,7 @@ pub(super) fn find_violations(sql: &str) -> Vec<String> {
 }
 
 fn token_at(lexemes: &[Lexeme], at: usize) -> Option<&Token> {
-    lexemes.get(at).map(|item| &item.token)
+    lexemes.get(at).map(|lexeme| &lexeme.token)
 }
 
 fn token_before(lexemes: &[Lexeme], at: usize, by: usize) -> Option<&Token> {
@@ -106,8 +106,8 @@ fn is_sign(found: Option<&Token>, wanted: char) -> bool {
 /// Behind the parenthesis that closes the one at `at`.
 fn after_parenthesis(lexemes: &[Lexeme], at: usize) -> usize {
     let mut depth = 0;
-    for (index, item) in lexemes.iter().enumerate().skip(at) {
-        match item.token {
+    for (index, lexeme) in lexemes.iter().enumerate().skip(at) {
+        match lexeme.token {
             Token::Sign('(') => depth += 1,
             Token::Sign(')') => depth -= 1,
             Token::Word(_) | Token::Text(_) | Token::Blank(_) | Token::Cast | Token::Sign(_) => {}
@@ -121,8 +121,8 @@ fn after_parenthesis(lexemes: &[Lexeme], at: usize) -> usize {
 
 /// The names that WITH gives to queries, also in texts, and the variables of PL/pgSQL.
 fn collect_query_names(lexemes: &[Lexeme], known: &mut BTreeSet<String>) {
-    for (at, item) in lexemes.iter().enumerate() {
-        match &item.token {
+    for (at, lexeme) in lexemes.iter().enumerate() {
+        match &lexeme.token {
             Token::Text(text) => collect_query_names(&scan_tokens(text), known),
             Token::Word(word) => {
                 let next = if is_sign(token_at(lexemes, at + 1), '(') {
@@ -154,8 +154,8 @@ fn check_tokens(
     written: bool,
     found: &mut Vec<String>,
 ) {
-    for (at, item) in lexemes.iter().enumerate() {
-        let what = match &item.token {
+    for (at, lexeme) in lexemes.iter().enumerate() {
+        let what = match &lexeme.token {
             Token::Text(_) if is_prose(lexemes, at) => None,
             Token::Text(text) => {
                 check_tokens(&scan_tokens(text), known, true, found);

@@ -19,7 +19,7 @@ pub struct CommitWaits {
     /// Up to where each connected subscriber has confirmed the WAL, by the name of its subscription.
     pub confirmed: BTreeMap<String, Lsn>,
     /// Commits that wait while replication or the agent waits for their locks.
-    pub resync_obstacle: Vec<WaitingCommit>,
+    pub blocking_commits: Vec<WaitingCommit>,
 }
 
 /// A session whose commit waits for other nodes.
@@ -49,7 +49,7 @@ impl Replication {
             wal: Lsn(column::<PgLsn>(sql.name, &row, "wal")?.into()),
             standbys: column(sql.name, &row, "standbys")?,
             confirmed: confirmed_positions(&session).await?,
-            resync_obstacle: resync_obstacle(&session, senders_only).await?,
+            blocking_commits: blocking_commits(&session, senders_only).await?,
         };
         Ok(waits)
     }
@@ -83,7 +83,7 @@ async fn confirmed_positions(session: &Session) -> Result<BTreeMap<String, Lsn>,
     rows.iter().map(one).collect()
 }
 
-async fn resync_obstacle(
+async fn blocking_commits(
     session: &Session,
     senders_only: bool,
 ) -> Result<Vec<WaitingCommit>, SqlError> {

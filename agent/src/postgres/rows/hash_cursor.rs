@@ -48,10 +48,10 @@ impl HashCursor {
             return Ok(None);
         };
         let texts: Vec<String> = scalar(WHAT, &row)?;
-        let read = |[hash, address]: [String; 2]| {
+        let read = |[hash, location]: [String; 2]| {
             Some(LocatedHash {
                 hash: u128::from_str_radix(&hash, 16).ok()?,
-                location: address,
+                location,
             })
         };
         let found = texts.try_into().ok().and_then(read);

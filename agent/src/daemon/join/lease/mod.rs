@@ -184,7 +184,7 @@ pub async fn perform_step(
         }
         StepRefusal::Late => Refusal::new("late", "a newer step has superseded this one"),
     })?;
-    let result = steps::apply_decided(node, lease, from, request.step).await;
+    let result = steps::execute_step(node, lease, from, request.step).await;
     result.map_err(|error| to_refusal(&error))
 }
 

@@ -23,7 +23,7 @@ pub(super) struct InUse(String);
 #[error("{0}")]
 pub(super) struct NotYet(&'static str);
 
-pub(super) async fn apply_decided(
+pub(super) async fn execute_step(
     node: &Arc<JoinContext>,
     mut held: MutexGuard<'_, Lease>,
     joiner: NodeId,

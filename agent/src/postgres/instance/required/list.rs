@@ -349,8 +349,8 @@ impl<'a> List<'a> {
                 (!matches!(assigned.value.trim(), "" | "/bin/true"))
                     .then(|| (name, assigned.location()))
             });
-        if let Some((name, address)) = theirs {
-            let why = format!("{name} is set at {address}; it stays as it is");
+        if let Some((name, location)) = theirs {
+            let why = format!("{name} is set at {location}; it stays as it is");
             self.note(
                 "backups",
                 why,
