@@ -263,7 +263,7 @@ impl Rows {
             return Ok(None);
         };
         Ok(serde_json::from_str(
-            &column::<Vec<String>>(sql.name, &found, "owner")?.concat(),
+            &scalar::<Vec<String>>(sql.name, &found)?.concat(),
         )?)
     }
 }
