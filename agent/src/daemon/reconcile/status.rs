@@ -83,7 +83,10 @@ fn founding_obstacle(node: &DaemonContext) -> Option<(&'static str, WaitingOn)> 
     if let Some(finding) = refused_token(node) {
         return Some((
             "the members refuse its token",
-            WaitingOn::new("founding", finding.text),
+            WaitingOn::new(
+                "founding",
+                format!("{}; run pgaa-agent token create on a member", finding.text),
+            ),
         ));
     }
     let (headline, text) = match node.for_cluster.formation.restore()? {
