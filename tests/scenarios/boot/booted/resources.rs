@@ -89,7 +89,7 @@ fn no_room_for_the_agent(yard: &Yard, machine: &Machine) -> Result<()> {
     machine.shell(
         "systemctl stop pgaa-agent\n\
          cp -a /var/lib/pgaa /root/state\n\
-         mount -t tmpfs -o size=4m,mode=0700,uid=postgres,gid=postgres tmpfs /var/lib/pgaa\n\
+         mount -t tmpfs -o size=16m,mode=0700,uid=postgres,gid=postgres tmpfs /var/lib/pgaa\n\
          cp -a /root/state/. /var/lib/pgaa/",
     )?;
     machine.run("sh", &["-c", FILL, "/var/lib/pgaa"])?;

@@ -74,6 +74,10 @@ fn only_the_home_takes_writes_and_keys_rise_when_it_moves() -> Result<()> {
             unreachable!()
         };
         let named = format!("The home is {}.", first.name());
+        // A server learns the home's name a moment after its agent.
+        cluster.eventually(seconds(10), "the refusal names the home", |_| {
+            second.refuses(INSERT, &named)
+        })?;
         for statements in [
             INSERT,
             "select * from note for update",
@@ -283,7 +287,9 @@ fn a_node_that_lacks_a_job_and_its_claim_does_not_grant_it_again() -> Result<()>
 
 #[test]
 fn a_commit_of_the_home_waits_for_a_slow_copy_whatever_it_blocks() -> Result<()> {
-    play_with(HOME_MODE, |cluster, members, _| {
+    // By default a copy is confirmed before it is applied, so no lock would delay it.
+    let settings = format!("{HOME_MODE}confirm = \"applied\"\n");
+    play_with(&settings, |cluster, members, _| {
         let home = await_home(cluster, members)?;
         home.application_sql(
             "create table note (id int primary key, text text); insert into note values (1)",

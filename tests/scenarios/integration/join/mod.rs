@@ -174,8 +174,9 @@ fn a_node_joins_a_saturated_mesh() -> Result<()> {
         cluster.boot(&[c])?;
         cluster.eventually(JOIN_MAX, "c follows its source", |_| {
             let report = c.status()?;
+            // The phase may be shorter than the interval between two reports.
             ensure!(
-                report.node.reason.contains("catching_up"),
+                report.node.reason.contains("catching_up") || report.node.state == NodeState::Ready,
                 "{}",
                 report.node.reason
             );
