@@ -208,3 +208,31 @@ fn pg_repack_runs_while_others_write_and_a_node_joins() -> Result<()> {
         Ok(())
     })
 }
+
+#[test]
+fn the_first_row_of_an_empty_table_keeps_its_time_during_a_repack() -> Result<()> {
+    const IS_COPYING: &str = "select count(*) = 1 from pg_stat_activity where application_name = 'pg_repack' and wait_event = 'PgSleep'";
+    const TIME: &str = "select pg_xact_commit_timestamp(xmin) from job";
+    play(1, |cluster| {
+        let [a] = cluster.each()?;
+        cluster.await_assembly(ASSEMBLY_MAX)?;
+        cluster.administer("create extension pg_repack")?;
+        cluster.change_schema("create table job (id int primary key)")?;
+        // The limit delays the copy after it has taken its snapshot.
+        let arguments = ["-t", "job", "-o", "id limit (select 9 from pg_sleep(10))"];
+        let before = thread::scope(|scope| {
+            let repacking = scope.spawn(|| run(&mut pg_repack(a, &arguments)));
+            await_true(cluster, a, IS_COPYING)?;
+            a.application_sql("insert into job values (1)")?;
+            let time = a.sql(TIME)?;
+            ensure!(a.sql(IS_COPYING)? == "t", "the row came too late");
+            repacking.join().expect("it does not panic").map(|_| time)
+        })?;
+        let after = a.sql(TIME)?;
+        ensure!(
+            !after.is_empty() && after == before,
+            "{before} became {after}"
+        );
+        Ok(())
+    })
+}

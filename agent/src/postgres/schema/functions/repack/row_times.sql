@@ -45,16 +45,17 @@ BEGIN
 END
 $function$;
 
--- Runs in the transaction that fills the copy, and so with the same snapshot.
+-- Runs in the transaction that fills the copy, but with a newer snapshot, like all our event triggers. pg_repack repeats the changes in
+-- between. An empty copy is complete when pg_repack turns off its autovacuum, even if the original has rows by now.
 CREATE OR REPLACE FUNCTION pgaa.keep_row_times(copied regclass, original regclass) RETURNS void
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
     same text := pgaa.same_key(original);
     is_filled boolean;
 BEGIN
-    EXECUTE pg_catalog.format('SELECT EXISTS (SELECT FROM %s) OR NOT EXISTS (SELECT FROM ONLY %s)', copied, original)
-       INTO is_filled;
-    IF NOT is_filled THEN
+    EXECUTE pg_catalog.format('SELECT EXISTS (SELECT FROM %s)', copied) INTO is_filled;
+    IF NOT is_filled AND NOT EXISTS (SELECT FROM pg_catalog.pg_class AS c
+                                      WHERE c.oid = copied AND 'autovacuum_enabled=off' = ANY (c.reloptions)) THEN
         RETURN;
     END IF;
     EXECUTE pg_catalog.format(
