@@ -11,6 +11,7 @@ mod reparsed;
 use crate::last_write::await_rows;
 use crate::{ASSEMBLY_MAX, seconds};
 use anyhow::{Context, Result, ensure};
+use pgaa_core::cluster::record::JoinPhase;
 use pgaa_core::cluster::state::NodeState;
 use pgaa_harness::answers::await_admin_answer;
 use pgaa_harness::cluster::Cluster;
@@ -174,12 +175,8 @@ fn a_node_joins_a_saturated_mesh() -> Result<()> {
         cluster.boot(&[c])?;
         cluster.eventually(JOIN_MAX, "c follows its source", |_| {
             let report = c.status()?;
-            // The phase may be shorter than the interval between two reports.
-            ensure!(
-                report.node.reason.contains("catching_up") || report.node.state == NodeState::Ready,
-                "{}",
-                report.node.reason
-            );
+            let phase = report.node.phase;
+            ensure!(phase >= Some(JoinPhase::CatchingUp), "{phase:?}");
             Ok(())
         })?;
         sleep(LOAD_AFTER);
