@@ -7,6 +7,9 @@ CREATE TABLE pgaa.pending_analyze (
     needs_vacuum boolean NOT NULL DEFAULT false
 );
 
+-- A publication of all tables would otherwise refuse the agent's deletes.
+ALTER TABLE pgaa.pending_analyze REPLICA IDENTITY FULL;
+
 -- The apply workers of earlier releases have hidden their rows from autovacuum.
 INSERT INTO pgaa.pending_analyze (relation, needs_vacuum)
 SELECT c.oid, c.relkind = 'r' FROM pg_catalog.pg_class AS c
