@@ -24,7 +24,7 @@ use std::time::Duration;
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
 /// What machines are called, in this order.
-const NAMES: [&str; 4] = ["a", "b", "c", "d"];
+const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
 
 /// The version of the package that machines begin with.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
