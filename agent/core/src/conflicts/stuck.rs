@@ -146,6 +146,16 @@ impl StuckEdges {
         self.passed.insert(subscription, commit);
     }
 
+    /// Forgets the failures of dropped subscriptions, whose origins are `retired`. Returns whether there was one.
+    ///
+    /// A new subscription to the same provider would otherwise be refused for its predecessor's transaction.
+    pub fn forget_retired(&mut self, retired: &[u32]) -> bool {
+        let before = self.edges.len();
+        self.edges
+            .retain(|_, stuck| !retired.contains(&stuck.failure.stream_origin));
+        self.edges.len() < before
+    }
+
     /// Forgets those that have got over it: `applied` says how far the changes of an origin have been applied here.
     pub fn forget_recovered(&mut self, now: Mono, applied: impl Fn(u32) -> Option<Lsn>) {
         self.edges.retain(|_, stuck| {

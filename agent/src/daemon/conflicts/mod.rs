@@ -103,9 +103,12 @@ impl ConflictReader {
             self.note_failure(failure).await?;
         }
         if !self.node.conflicts.stuck().is_empty() {
-            self.node
-                .conflicts
-                .update_stuck(|stuck| self.forget_recovered(stuck));
+            let origins = self.node.postgres.conflicts.origins().await?;
+            let retired = origins.iter().filter(|it| it.pglogical_node.is_none());
+            let retired: Vec<u32> = retired.map(|it| it.number).collect();
+            self.node.conflicts.update_stuck(|stuck| {
+                stuck.forget_retired(&retired) | self.forget_recovered(stuck)
+            });
         }
         let has_more = has_entries && self.take_inbox().await?;
         self.mark_distrusted().await?;
