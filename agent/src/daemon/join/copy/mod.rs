@@ -309,7 +309,10 @@ async fn build_post_data(
         .await?;
     // The hand-over repeats these three while the schema is frozen, and then finds little left to do.
     let steps = sql.copier.copy_steps(snapshot).await?;
-    let is_users_table = |step: &&str| step.contains('.') && !step.starts_with("pgaa.");
+    let is_users_table = |step: &&str| {
+        step.split_once('.')
+            .is_some_and(|(schema, _)| !["pgaa", "pg_catalog"].contains(&schema))
+    };
     let tables: Vec<&str> = steps
         .iter()
         .map(String::as_str)
