@@ -49,7 +49,8 @@ fn one_page_leads_from_empty_machines_to_a_drill() -> Result<()> {
         drill.switch_on()?;
         yard.await_mesh(MESH_MAX, &[drill])?;
         let rows = follow(drill, &check_drill)?;
-        ensure!(rows.contains("  1\n(1 row)"), "{rows}");
+        let lines: Vec<&str> = rows.trim().lines().map(str::trim).collect();
+        ensure!(lines.ends_with(&["1", "(1 row)"]), "{rows:?}");
         Ok(())
     })
 }
