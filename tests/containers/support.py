@@ -53,7 +53,8 @@ class Ledger:
         with tempfile.NamedTemporaryFile() as log:
 
             def events(kind):
-                lines = pathlib.Path(log.name).read_text().splitlines()
+                # The writer may be in the middle of the last line.
+                lines = pathlib.Path(log.name).read_text().split("\n")[:-1]
                 return [line.split(maxsplit=3)[1:] for line in lines if line.startswith(kind)]
 
             def writes_since(moment):
