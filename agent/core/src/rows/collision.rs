@@ -327,6 +327,11 @@ async fn read_pair<'a, H: Rows>(
         )
         .await?;
     }
+    // The other node may have begun during the fence, and with either row. Rows at rest give both the same winner.
+    let is_changing = !is_still || own.behind.is_some() || conflicting.behind.is_some();
+    if is_changing && (own.is_left_to_another(host) || conflicting.is_left_to_another(host)) {
+        return Ok(None);
+    }
     let written = blocked.repair.right.as_ref().and_then(|right| right.stamp);
     // For a row at rest the rule has weighed the deletes already.
     let is_ruled = own.behind.is_none() && own.stamp() == written;
