@@ -2,7 +2,7 @@
 
 use super::WorkerFailure;
 use super::remedy::is_transient;
-use crate::finding::{Finding, FindingCode, Health};
+use crate::finding::{Finding, FindingCode, Health, Subject};
 use crate::ids::{Lsn, NodeId};
 use crate::observed::ApplyFailure;
 use crate::schema::order::Diverged;
@@ -234,6 +234,7 @@ impl StuckEdges {
                 code: code.into(),
                 text: finding_text(stuck, name.as_deref(), held.as_deref(), now),
                 command: remedy_command(stuck, own, name.as_deref()),
+                subject: Subject::peers(name),
             }
         };
         self.edges.values().map(one).collect()

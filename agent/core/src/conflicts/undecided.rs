@@ -1,7 +1,7 @@
 //! Conflicts that `cluster.conflict_resolution` doesn't leave to the later commit: all nodes have the later row, and
 //! the older one is known to the node that has written the later one.
 
-use crate::finding::{Finding, FindingCode, Health};
+use crate::finding::{Finding, FindingCode, Health, Subject};
 use crate::ids::NodeId;
 use crate::observed::ApplyFailure;
 use crate::rows::RowValues;
@@ -60,6 +60,7 @@ impl UndecidedConflict {
                 self.describe_rows(provider)
             ),
             command: self.command(),
+            subject: Subject::default(),
         }
     }
 

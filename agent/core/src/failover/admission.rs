@@ -1,6 +1,6 @@
 //! A server that serves its sessions, but admits no new ones.
 
-use crate::finding::{Finding, FindingCode, Health};
+use crate::finding::{Finding, FindingCode, Health, Subject};
 
 /// Why an application can't connect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,6 +42,7 @@ impl ConnectionRefusal {
             code: FindingCode::ConnectionsRefused.into(),
             text: format!("PostgreSQL runs, but accepts no new connections: {why}"),
             command: command.to_owned(),
+            subject: Subject::default(),
         }
     }
 }

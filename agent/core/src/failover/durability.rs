@@ -9,7 +9,7 @@
 use crate::cluster::record::NodeRecord;
 use crate::cluster::roster::Roster;
 use crate::cluster::state::NodeState;
-use crate::finding::{Finding, FindingCode, Health};
+use crate::finding::{Finding, FindingCode, Health, Subject};
 use crate::ids::{Lsn, NodeId, subscription_name};
 use crate::time::{Mono, Wall};
 use serde::{Deserialize, Serialize};
@@ -380,6 +380,7 @@ impl DurabilityReport {
                     }
                 ),
             },
+            subject: Subject::default(),
         })
     }
 }

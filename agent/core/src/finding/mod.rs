@@ -1,8 +1,10 @@
 //! Findings: the problems and notices that every subject can report.
 
 mod code;
+mod subject;
 
 pub use code::{FindingCode, ReportedCode};
+pub use subject::{Origin, Subject};
 
 use serde::{Deserialize, Serialize};
 
@@ -49,4 +51,7 @@ pub struct Finding {
     pub text: String,
     /// The command that helps; never empty.
     pub command: String,
+    /// What the finding is about.
+    #[serde(default, skip_serializing_if = "Subject::is_empty")]
+    pub subject: Subject,
 }

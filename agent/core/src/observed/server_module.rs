@@ -1,6 +1,6 @@
 //! Findings about the library that pgaa preloads into PostgreSQL.
 
-use crate::finding::{Finding, FindingCode, Health};
+use crate::finding::{Finding, FindingCode, Health, Subject};
 use crate::observed::StartObstacle;
 
 /// The parameter that loads it.
@@ -41,6 +41,7 @@ impl ModuleProblem {
             code: FindingCode::ModuleMissing.into(),
             text: "PostgreSQL runs without this agent's server module, so a late change can overwrite a newer row".to_owned(),
             command: format!("{remedy}; restart the agent, then pgaa-agent node restart"),
+            subject: Subject::default(),
         }
     }
 }
@@ -65,5 +66,6 @@ pub fn required_finding(
             "{first}pgaa-agent node restart. To accept that concurrent writes can be lost: pgaa-agent node \
              allow-without-module"
         ),
+        subject: Subject::default(),
     }
 }

@@ -2,7 +2,7 @@
 
 use super::{View, reach_of, slots};
 use crate::cluster::reachability::Reach;
-use crate::finding::{Finding, FindingCode, Health};
+use crate::finding::{Finding, FindingCode, Health, Subject};
 use crate::ids::NodeId;
 use crate::quorum::is_majority;
 
@@ -39,5 +39,6 @@ pub(super) fn absence_finding(view: &View<'_>, member: NodeId) -> Finding {
         code: FindingCode::PeerUnreachable.into(),
         text: format!("{name} does not answer; {fate}. {membership}"),
         command: format!("start {name} again; if it is lost for good, {removal}"),
+        subject: Subject::peers([name]),
     }
 }

@@ -10,7 +10,7 @@ use crate::cluster::lifecycle::Stage;
 use crate::cluster::reachability::Reach;
 use crate::cluster::record::{JoinPhase, NodeRecord};
 use crate::cluster::roster::Roster;
-use crate::finding::{Finding, FindingCode, Health};
+use crate::finding::{Finding, FindingCode, Health, Subject};
 use crate::ids::NodeId;
 use crate::join::takes_part;
 use std::collections::{BTreeMap, BTreeSet};
@@ -276,6 +276,7 @@ fn local_source_finding(inputs: &Inputs<'_>) -> Option<Finding> {
         code: FindingCode::Clock.into(),
         text: format!("{text}; last-update-wins needs synchronized clocks"),
         command: clock.source.command().to_owned(),
+        subject: Subject::default(),
     })
 }
 
@@ -349,6 +350,7 @@ impl ComparedClocks<'_> {
                 source.unwrap_or_default()
             ),
             command: self.command(node),
+            subject: Subject::default(),
         })
     }
 
@@ -374,6 +376,7 @@ impl ComparedClocks<'_> {
                         format_span(least)
                     ),
                     command: self.remedy_for_pair(**one, **other),
+                    subject: Subject::default(),
                 });
             }
         }
@@ -438,6 +441,7 @@ impl ComparedClocks<'_> {
                     found.agree
                 ),
                 command: self.command(*node),
+                subject: Subject::default(),
             });
         }
         findings

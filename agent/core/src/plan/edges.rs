@@ -11,7 +11,7 @@ use crate::cluster::reachability::Reach;
 use crate::cluster::record::{EdgeReport, EdgeState, JoinPhase, NodeRecord};
 use crate::cluster::roster::Roster;
 use crate::cluster::state::NodeState;
-use crate::finding::{Finding, FindingCode, Health, WaitingOn};
+use crate::finding::{Finding, FindingCode, Health, Subject, WaitingOn};
 use crate::ids::{DataEpoch, Lsn, NodeId, subscription_name};
 use crate::observed::{OrderFacts, PostgresFacts, Route, SubscriptionFacts};
 use crate::plan::action::Action;
@@ -503,6 +503,7 @@ fn rollback_finding(name: &str, reason: &str) -> Finding {
         command: format!(
             "pgaa-agent node reinit {name}, on {name}: it exports its data, is emptied, and joins again"
         ),
+        subject: Subject::default(),
     }
 }
 
@@ -539,6 +540,7 @@ fn needs_resync(name: &str, diverged: bool, loss: &Loss) -> Finding {
             )
         },
         command,
+        subject: Subject::default(),
     }
 }
 
@@ -566,5 +568,6 @@ fn edge_finding(name: &str, state: EdgeState, ready: bool) -> Option<Finding> {
         code: code.into(),
         text,
         command,
+        subject: Subject::peers([name]),
     })
 }

@@ -5,7 +5,7 @@ use super::slots::slot_of;
 use super::{Inputs, Plan, View};
 use crate::cluster::reachability::Reach;
 use crate::cluster::roster::Roster;
-use crate::finding::{Finding, FindingCode, Health};
+use crate::finding::{Finding, FindingCode, Health, Subject};
 use crate::ids::{Lsn, NodeId};
 use crate::observed::Fact;
 use crate::plan::action::Action;
@@ -110,6 +110,7 @@ pub(super) fn report_full_disk(inputs: &Inputs<'_>, plan: &mut Plan) {
         command:
             "df -h, then free some space or enlarge the disk; systemctl start postgresql if it has stopped"
                 .to_owned(),
+        subject: Subject::default(),
     });
 }
 
@@ -127,6 +128,7 @@ pub(super) fn plan_wal_guard(view: &View<'_>, plan: &mut Plan) {
             code: FindingCode::WalDiskUnknown.into(),
             text: format!("the disk with the WAL can't be checked, so it may fill up: {why}"),
             command: "df -h on the directory pg_wal".to_owned(),
+            subject: Subject::default(),
         }),
         Fact::Known(_) => {
             let findings = retained_wal(inputs).into_iter();
@@ -204,5 +206,6 @@ fn retention_finding(view: &View<'_>, held: &RetainedWal) -> Option<Finding> {
         } else {
             format!("start {name} again, or if it is lost for good: pgaa-agent node remove {name}")
         },
+        subject: Subject::peers([name]),
     })
 }

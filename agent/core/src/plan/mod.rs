@@ -39,7 +39,7 @@ use crate::cluster::lifecycle::{Lifecycle, Stage};
 use crate::cluster::reachability::Reach;
 use crate::cluster::record::Catalog;
 use crate::cluster::roster::Roster;
-use crate::finding::{Finding, FindingCode, Health, WaitingOn};
+use crate::finding::{Finding, FindingCode, Health, Subject, WaitingOn};
 use crate::ids::{DataEpoch, NodeId};
 use crate::observed::{Fact, Observed, PostgresFacts};
 use crate::plan::action::Action;
@@ -164,6 +164,7 @@ pub fn make_plan(inputs: &Inputs<'_>) -> Plan {
             code: FindingCode::UntrustedCode.into(),
             text: format!("other nodes would run code of ordinary roles as superuser: {places}"),
             command: untrusted::REMEDY.to_owned(),
+            subject: Subject::default(),
         });
     }
     plan.findings

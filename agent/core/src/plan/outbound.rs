@@ -5,7 +5,7 @@ use crate::cluster::lifecycle::Stage;
 use crate::cluster::reachability::Reach;
 use crate::cluster::record::NodeRecord;
 use crate::cluster::state::NodeState;
-use crate::finding::{Finding, FindingCode, Health};
+use crate::finding::{Finding, FindingCode, Health, Subject};
 use std::time::Duration;
 
 /// A restart of a stream, or the start of a relay, takes less.
@@ -36,6 +36,7 @@ pub(super) fn add_findings(view: &View<'_>, plan: &mut Plan) {
                 view.roster.name_of(inputs.me)
             ),
             command: "pgaa-agent topology; the other findings name the cause".to_owned(),
+            subject: Subject::default(),
         });
     }
 }

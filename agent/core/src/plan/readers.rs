@@ -4,7 +4,7 @@
 use super::{Plan, View, reach_of};
 use crate::cluster::reachability::Reach;
 use crate::cluster::record::{EdgeReport, EdgeState, NodeRecord};
-use crate::finding::{Finding, FindingCode, Health};
+use crate::finding::{Finding, FindingCode, Health, Subject};
 use crate::ids::NodeId;
 
 /// Findings about members that can't apply the changes of others. What a member said last that doesn't
@@ -44,5 +44,6 @@ fn subscriber_stuck(
             record.name, edge.detail
         ),
         command: format!("{}, on {}", edge.command, record.name),
+        subject: Subject::default(),
     }
 }

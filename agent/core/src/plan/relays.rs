@@ -5,7 +5,7 @@ use super::resync::diverged_end;
 use super::{Plan, View, spools};
 use crate::cluster::lifecycle::Stage;
 use crate::cluster::record::JoinPhase;
-use crate::finding::{Finding, FindingCode, Health, WaitingOn};
+use crate::finding::{Finding, FindingCode, Health, Subject, WaitingOn};
 use crate::ids::{NodeId, pglogical_node_name};
 use crate::observed::{Link, Route, SubscriptionFacts};
 use crate::plan::action::Action;
@@ -302,18 +302,20 @@ fn renew_request(
 /// One finding for the relay, and one for each edge that others wait for.
 pub(super) fn add_findings(inbound: &Inbound<'_>, plan: &mut Plan) {
     let roster = inbound.view.roster;
-    let mut finding = |code: FindingCode, text| {
+    let mut finding = |code: FindingCode, peers: &BTreeSet<NodeId>, text| {
         plan.findings.push(Finding {
             severity: Health::Degraded,
             code: code.into(),
             text,
             command: "pgaa-agent topology".to_owned(),
+            subject: Subject::peers(peers.iter().map(|it| roster.name_of(*it))),
         });
     };
     if let Some(relay) = inbound.current_relay() {
         let (authors, peer) = (inbound.names(&relay.authors), roster.name_of(relay.peer));
         finding(
             FindingCode::EdgeRelayed,
+            &relay.authors,
             format!("changes from {authors} do not arrive directly: {peer} relays them"),
         );
     }
@@ -329,6 +331,7 @@ pub(super) fn add_findings(inbound: &Inbound<'_>, plan: &mut Plan) {
         let why = failure.map_or_else(String::new, |failure| format!(": {}", failure.reason));
         finding(
             FindingCode::EdgeWaiting,
+            &BTreeSet::from([cause]),
             format!(
                 "changes from {providers} wait for changes of {name}, whose edge is the first cause{why}"
             ),

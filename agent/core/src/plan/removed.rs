@@ -8,7 +8,7 @@ use crate::cluster::reachability::Reach;
 use crate::cluster::record::{EdgeReport, EdgeState, NodeRecord};
 use crate::cluster::roster::{Tombstone, may_still_apply};
 use crate::cluster::state::NodeState;
-use crate::finding::{Finding, FindingCode, Health};
+use crate::finding::{Finding, FindingCode, Health, Subject};
 use crate::ids::{Lsn, NodeId, pglogical_node_name};
 use crate::observed::{PostgresFacts, SubscriptionFacts};
 use crate::plan::action::Action;
@@ -82,6 +82,7 @@ fn report_wait(view: &View<'_>, plan: &mut Plan, gone: &Tombstone, members: &[No
             names.join(", ")
         ),
         command: "pgaa-agent node list".to_owned(),
+        subject: Subject::peers(members.iter().map(|it| view.roster.name_of(*it))),
     });
 }
 

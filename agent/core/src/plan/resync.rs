@@ -6,7 +6,7 @@ use super::{Inputs, Plan, View, edge_reports};
 use crate::cluster::lifecycle::Stage;
 use crate::cluster::reachability::Reach;
 use crate::cluster::record::{EdgeState, NodeRecord};
-use crate::finding::{Finding, FindingCode, Health};
+use crate::finding::{Finding, FindingCode, Health, Subject};
 use crate::ids::NodeId;
 use crate::join::{UNSENT, has_all_changes, refused_member, takes_part};
 use crate::schema::order::Diverged;
@@ -101,6 +101,7 @@ pub(super) fn add_findings(view: &View<'_>, plan: &mut Plan) {
                 "the data of this node from before its resynchronisation is kept in {file}"
             ),
             command: format!("rm {file}, when nothing is missing"),
+            subject: Subject::default(),
         });
     }
 }
@@ -117,6 +118,7 @@ fn unsent_finding(file: &str, is_replaced: bool) -> Finding {
         code: FindingCode::ChangesUnsent.into(),
         text: format!("{what}, but in {file}"),
         command: format!("repeat the writes that you need; then rm {file}"),
+        subject: Subject::default(),
     }
 }
 

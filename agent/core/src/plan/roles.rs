@@ -4,7 +4,7 @@
 
 use crate::cluster::lifecycle::Stage;
 use crate::cluster::state::NodeState;
-use crate::finding::{Finding, FindingCode, Health};
+use crate::finding::{Finding, FindingCode, Health, Subject};
 use crate::plan::Inputs;
 use crate::text::abbreviate_names;
 use crate::time::Mono;
@@ -57,5 +57,6 @@ pub fn role_finding(problems: &[String]) -> Option<Finding> {
         ),
         command: "correct the cause on this node, for example with REASSIGN OWNED and DROP OWNED"
             .to_owned(),
+        subject: Subject::default(),
     })
 }

@@ -1,7 +1,7 @@
 //! The server's settings: those that are wrong now, those that would be after a restart, and restarts that are due.
 
 use super::{Inputs, Plan};
-use crate::finding::{Finding, FindingCode, Health};
+use crate::finding::{Finding, FindingCode, Health, Subject};
 use crate::observed::server_module::{self, LIBRARIES};
 use crate::observed::{PostgresFacts, SettingDrift, StartObstacle};
 use crate::plan::action::Action;
@@ -13,6 +13,7 @@ pub(super) fn check_settings(inputs: &Inputs<'_>, postgres: &PostgresFacts, plan
             code: FindingCode::Standby.into(),
             text: "this server is a standby: a mesh node must take writes".to_owned(),
             command: "SELECT pg_promote()".to_owned(),
+            subject: Subject::default(),
         });
     }
     let obstacle = |name: &str| postgres.start_obstacles.iter().find(|it| it.name == name);
@@ -35,6 +36,7 @@ pub(super) fn check_settings(inputs: &Inputs<'_>, postgres: &PostgresFacts, plan
             text: format!("PostgreSQL can't read its access rules or settings: {error}"),
             command: "correct the errors in pg_hba_file_rules and pg_file_settings, and reload"
                 .to_owned(),
+            subject: Subject::default(),
         });
     }
     next_start(inputs, postgres, plan);
@@ -70,6 +72,7 @@ fn drift_finding(drift: &SettingDrift, obstacle: Option<&StartObstacle>) -> Find
         code: FindingCode::SettingDrift.into(),
         text: format!("{name} is {value} and should be {needed} (set in {source})"),
         command,
+        subject: Subject::setting(name),
     }
 }
 
@@ -86,6 +89,7 @@ fn next_start(inputs: &Inputs<'_>, postgres: &PostgresFacts, plan: &mut Plan) {
             code: FindingCode::RestartUnsafe.into(),
             text: format!("don't restart PostgreSQL: {}", it.text),
             command: it.remedy.clone(),
+            subject: Subject::default(),
         }));
     if postgres.restart_pending.is_empty() || !postgres.start_obstacles.is_empty() {
         return;
@@ -116,6 +120,7 @@ _ if has_failed_elsewhere => "don't restart it yet: another node has failed to s
             false => "pgaa-agent node restart, at a quiet time: it ends all connections",
         }
         .to_owned(),
+        subject: Subject::default(),
     });
 }
 

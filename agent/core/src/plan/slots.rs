@@ -5,7 +5,7 @@ use super::{Inputs, Plan, View};
 use crate::cluster::lifecycle::Stage;
 use crate::cluster::reachability::Reach;
 use crate::cluster::record::{EdgeState, JoinPhase, NodeRecord};
-use crate::finding::{Finding, FindingCode, Health};
+use crate::finding::{Finding, FindingCode, Health, Subject};
 use crate::ids::{DataEpoch, NodeId, pglogical_node_name, subscription_name};
 use crate::observed::SlotFacts;
 use crate::plan::action::Action;
@@ -119,6 +119,7 @@ pub(super) fn add_findings(view: &View<'_>, plan: &mut Plan) {
                      between"
                 ),
                 command: format!("pgaa-agent status, on {name}"),
+                subject: Subject::default(),
             });
         }
     }

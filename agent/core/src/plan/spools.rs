@@ -6,7 +6,7 @@ use super::relays::Inbound;
 use super::{HEARTBEAT_FRESH, Plan, View};
 use crate::cluster::lifecycle::Stage;
 use crate::cluster::record::SpoolReport;
-use crate::finding::{Finding, FindingCode, Health};
+use crate::finding::{Finding, FindingCode, Health, Subject};
 use crate::ids::NodeId;
 use crate::observed::{ReceiverFacts, Route, SubscriptionFacts};
 use crate::plan::action::Action;
@@ -83,6 +83,7 @@ pub(super) fn backlog_finding(name: &str, spool: SpoolReport) -> Finding {
         code: FindingCode::EdgeSlow.into(),
         text: format!("changes from {name} are received, but not applied yet{waiting}"),
         command: "pgaa-agent wait --for=converged".to_owned(),
+        subject: Subject::peers([name]),
     }
 }
 
@@ -95,6 +96,7 @@ pub(super) fn add_findings(view: &View<'_>, inbound: &Inbound<'_>, plan: &mut Pl
                 code: FindingCode::SpoolFull.into(),
                 text: format!("{name} waits, because its changes fill this node's spool or disk; nothing is lost"),
                 command: "free space in the data directory, or raise durability.spool_mb".to_owned(),
+                subject: Subject::peers([&name]),
             });
         }
         if receiver.is_bypassed {
@@ -103,6 +105,7 @@ pub(super) fn add_findings(view: &View<'_>, inbound: &Inbound<'_>, plan: &mut Pl
                 code: FindingCode::ReceiverMissing.into(),
                 text: format!("no receiver could be started for {name}, so its changes are confirmed only once they are applied"),
                 command: "raise max_worker_processes, then pgaa-agent node restart".to_owned(),
+                subject: Subject::default(),
             });
         }
     }

@@ -5,7 +5,7 @@
 
 use crate::cluster::lifecycle::Stage;
 use crate::cluster::versions::{SHARED_FORMAT, outdated_members};
-use crate::finding::{Finding, FindingCode, Health};
+use crate::finding::{Finding, FindingCode, Health, Subject};
 use crate::plan::Inputs;
 
 fn is_awaited(inputs: &Inputs<'_>) -> bool {
@@ -40,5 +40,6 @@ pub fn upgrade_finding(inputs: &Inputs<'_>) -> Option<Finding> {
             "schema changes, roles and joins wait until pgaa-agent is upgraded on {names}"
         ),
         command: format!("apt install ./pgaa-agent_*.deb, on {names}"),
+        subject: Subject::default(),
     })
 }

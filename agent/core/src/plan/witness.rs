@@ -5,7 +5,7 @@ use crate::cluster::lifecycle::Stage;
 use crate::cluster::reachability::Reach;
 use crate::cluster::record::JoinPhase;
 use crate::cluster::versions::witness_obstacle;
-use crate::finding::{Finding, FindingCode, Health, WaitingOn};
+use crate::finding::{Finding, FindingCode, Health, Subject, WaitingOn};
 use crate::plan::action::Action;
 
 pub(super) fn advance_stage(inputs: &Inputs<'_>, plan: &mut Plan) {
@@ -51,6 +51,7 @@ pub(super) fn add_findings(inputs: &Inputs<'_>, plan: &mut Plan) {
                 "start {name} again; if it is lost for good, start a new machine with node.replaces = \"{name}\", \
                  or pgaa-agent node remove {name}"
             ),
+            subject: Subject::peers([name]),
         });
     }
 }

@@ -7,7 +7,7 @@ use crate::cluster::roster::Roster;
 use crate::cluster::state::NodeState;
 use crate::conflicts::report::ConflictsReport;
 use crate::failover::durability::DurabilityReport;
-use crate::finding::{Finding, FindingCode, Health, WaitingOn};
+use crate::finding::{Finding, FindingCode, Health, Subject, WaitingOn};
 use crate::ids::NodeId;
 use crate::observed::{Fact, PostgresFacts};
 use crate::plan::{Inputs, Plan, clock, desired_providers, retained_wal, state_of};
@@ -93,9 +93,7 @@ pub fn build_report(inputs: &Inputs<'_>, plan: &Plan, mut around: StatusInputs) 
     findings.extend(shared::of_members(&findings, &everyone));
     let is_witness = |row: &MemberReport| inputs.roster.is_some_and(|it| it.is_witness(row.node));
     let (witnesses, members): (Vec<_>, Vec<_>) = everyone.into_iter().partition(is_witness);
-    let nodes = members.iter().chain(&witnesses);
-    let nodes: Vec<&str> = nodes.map(|it| it.name.as_str()).collect();
-    let causes = causes::fold_findings(&findings, &around.answered_by.name, &nodes).into_iter();
+    let causes = causes::fold_findings(&findings, &around.answered_by.name).into_iter();
     let ordered = causes.flat_map(|it| [it.finding].into_iter().chain(it.consequences));
     let findings: Vec<Finding> = ordered.cloned().collect();
     let mut waiting_on = around.founding_waiting.clone();
@@ -469,6 +467,7 @@ fn state_finding(inputs: &Inputs<'_>, around: &StatusInputs) -> Option<Finding> 
             | NodeState::Resyncing
             | NodeState::Ready => "pgaa-agent wait --for=ready".to_owned(),
         },
+        subject: Subject::default(),
     })
 }
 

@@ -1,6 +1,6 @@
 //! The flow control section of the status. The server module delays the commits: see `docs/design/flow-control.md`.
 
-use crate::finding::{Finding, FindingCode, Health};
+use crate::finding::{Finding, FindingCode, Health, Subject};
 use serde::{Deserialize, Serialize};
 
 /// `durability.max_lag_s` in a mesh that was founded with it.
@@ -34,6 +34,7 @@ impl FlowReading {
                 self.notification_queue * 100.0
             ),
             command: "end that session: PostgreSQL's log names its process".to_owned(),
+            subject: Subject::default(),
         })
     }
 }
@@ -91,6 +92,7 @@ impl FlowReport {
                 self.max_lag_s
             ),
             command: format!("on {cause}: check the processors, the disk and replica triggers"),
+            subject: Subject::default(),
         })
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Must not know how they are observed.
 
-use crate::finding::{Finding, FindingCode, Health};
+use crate::finding::{Finding, FindingCode, Health, Subject};
 use crate::wal_guard::format_size;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -84,6 +84,13 @@ impl LateEdge {
     /// The cause with its remedy, if one is evident.
     #[must_use]
     pub fn cause(&self) -> Option<Finding> {
+        Some(Finding {
+            subject: Subject::peers([&self.provider]),
+            ..self.diagnose()?
+        })
+    }
+
+    fn diagnose(&self) -> Option<Finding> {
         let name = &self.provider;
         if let Some((lock, remedy)) = self.worker.as_ref().and_then(lock_wait) {
             let text = format!("changes from {name} wait for {lock}");
@@ -222,6 +229,7 @@ fn degraded_finding(code: FindingCode, text: String, command: String) -> Finding
         code: code.into(),
         text,
         command,
+        subject: Subject::default(),
     }
 }
 

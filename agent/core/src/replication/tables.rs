@@ -5,7 +5,7 @@
 
 use crate::cluster::record::Catalog;
 use crate::cluster::roster::Roster;
-use crate::finding::{Finding, FindingCode, Health};
+use crate::finding::{Finding, FindingCode, Health, Subject};
 use crate::ids::NodeId;
 use crate::observed::{Fact, ReplicaTrigger, TableFacts};
 use crate::schema::unreplicated::Unreplicated;
@@ -104,6 +104,7 @@ fn inserts_only(tables: &[String]) -> Option<Finding> {
             tables.len()
         ),
         command: "upgrade pgaa-agent, then pgaa-agent node restart, on each node".to_owned(),
+        subject: Subject::default(),
     })
 }
 
@@ -226,6 +227,7 @@ fn divergence_finding(waiting: &TableWaiting) -> Finding {
             "pg_dump --schema-only --table={} # compare, then correct",
             waiting.table
         ),
+        subject: Subject::default(),
     }
 }
 
@@ -246,6 +248,7 @@ pub fn add_trigger_findings(triggers: &[ReplicaTrigger]) -> Option<Finding> {
             abbreviate_names(&names, count, NAMED_MAX)
         ),
         command: first.command.clone(),
+        subject: Subject::default(),
     })
 }
 
@@ -262,6 +265,7 @@ fn add_key_findings(table: &TableFacts, findings: &mut Vec<Finding>) {
                     sequence.name
                 ),
                 command: "pgaa-agent sequences fix".to_owned(),
+                subject: Subject::default(),
             },
             Some(left) => Finding {
                 severity: Health::Degraded,
@@ -275,6 +279,7 @@ fn add_key_findings(table: &TableFacts, findings: &mut Vec<Finding>) {
                     "change the column and the sequence to bigint, and run: pgaa-agent sequences fix {}",
                     sequence.name
                 ),
+                subject: Subject::default(),
             },
         });
     }

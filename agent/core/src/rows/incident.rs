@@ -1,7 +1,7 @@
 //! Incidents: outcomes of conflicts that leave all nodes equal, but may be wrong for the application. Only a person can
 //! tell, so `status` names them until somebody decides.
 
-use crate::finding::{Finding, FindingCode, Health};
+use crate::finding::{Finding, FindingCode, Health, Subject};
 use serde::{Deserialize, Serialize};
 
 /// The migration with which a node can receive incidents.
@@ -92,6 +92,7 @@ impl IncidentCounts {
                 code: code.into(),
                 text: format!("{what}: {count}"),
                 command: "pgaa-agent conflict show".to_owned(),
+                subject: Subject::default(),
             })
             .collect()
     }

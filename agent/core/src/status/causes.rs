@@ -1,9 +1,7 @@
 //! Groups findings under their causes.
-//!
-//! Findings of other versions arrive as text, so the nodes that one is about are recognised by their names.
 
 use crate::finding::{Finding, FindingCode as Code, Health};
-use crate::status::{StatusReport, shared};
+use crate::status::StatusReport;
 use std::cmp::Reverse;
 
 /// A finding, and those that end with it.
@@ -36,12 +34,12 @@ const OUTAGES: [Code; 6] = [
 
 /// Only a wrong value of these stops replication.
 const VITAL: [&str; 6] = [
-    "max_active_replication_origins ",
-    "max_replication_slots ",
-    "max_wal_senders ",
-    "max_worker_processes ",
-    "shared_preload_libraries ",
-    "wal_level ",
+    "max_active_replication_origins",
+    "max_replication_slots",
+    "max_wal_senders",
+    "max_worker_processes",
+    "shared_preload_libraries",
+    "wal_level",
 ];
 
 /// Findings that a node reports about itself during its outage.
@@ -57,20 +55,23 @@ const OF_ITSELF: [Code; 8] = [
 ];
 
 /// Findings about the edges of an unavailable node, which name it.
-const OF_ITS_EDGES: [Code; 9] = [
+const OF_ITS_EDGES: [Code; 8] = [
     Code::BackupOwnerGone,
     Code::EdgeDown,
     Code::EdgeRelayed,
     Code::EdgeSlow,
     Code::EdgeWaiting,
     Code::ProviderUnreachable,
-    Code::RowsUnchecked,
     Code::SenderFailed,
     Code::SlotRetains,
 ];
 
 /// Findings that any outage may cause.
-const OF_THE_MESH: [Code; 2] = [Code::CommitsUnsent, Code::CopiesMissing];
+const OF_THE_MESH: [Code; 3] = [
+    Code::CommitsUnsent,
+    Code::CopiesMissing,
+    Code::RowsUnchecked,
+];
 
 /// Findings that explain why one edge is down or slow.
 const EDGE_FAULTS: [Code; 8] = [
@@ -85,30 +86,30 @@ const EDGE_FAULTS: [Code; 8] = [
 ];
 
 /// A finding as the nodes that have it report it.
-struct Subject<'a> {
+struct Scope<'a> {
     code: Option<Code>,
     is_critical: bool,
     /// The nodes that report it.
     at: Vec<&'a str>,
-    /// The other nodes that its text names.
+    /// The other nodes that it is about.
     about: Vec<&'a str>,
-    text: &'a str,
+    setting: Option<&'a str>,
 }
 
-impl<'a> Subject<'a> {
-    fn of(finding: &'a Finding, me: &'a str, nodes: &[&'a str]) -> Subject<'a> {
-        let (code, at, text) = match shared::split_member_finding(finding) {
-            Some((code, at, text)) => (Some(code), at, text),
-            None => (finding.code.known(), vec![me], finding.text.as_str()),
+impl<'a> Scope<'a> {
+    fn of(finding: &'a Finding, me: &'a str) -> Scope<'a> {
+        let subject = &finding.subject;
+        let names = |nodes: &'a [String]| nodes.iter().map(String::as_str).collect();
+        let (code, at) = match &subject.origin {
+            Some(origin) => (&origin.code, names(&origin.members)),
+            None => (&finding.code, vec![me]),
         };
-        let words = || text.split(|c: char| !c.is_alphanumeric() && c != '-');
-        let is_named = |node: &&str| !at.contains(node) && words().any(|word| word == *node);
-        Subject {
-            code,
+        Scope {
+            code: code.known(),
             is_critical: finding.severity == Health::Critical,
-            about: nodes.iter().copied().filter(is_named).collect(),
             at,
-            text,
+            about: names(&subject.peers),
+            setting: subject.setting.as_deref(),
         }
     }
 
@@ -122,7 +123,7 @@ impl<'a> Subject<'a> {
 
     /// The nodes that it takes out of replication.
     fn unavailable_nodes(&self) -> &[&'a str] {
-        let is_vital = || VITAL.iter().any(|name| self.text.starts_with(name));
+        let is_vital = || self.setting.is_some_and(|name| VITAL.contains(&name));
         if self.has_code(&[Code::PeerUnreachable]) {
             &self.about
         } else if self.is_critical
@@ -135,7 +136,7 @@ impl<'a> Subject<'a> {
         }
     }
 
-    fn explains(&self, other: &Subject<'_>) -> bool {
+    fn explains(&self, other: &Scope<'_>) -> bool {
         let out = self.unavailable_nodes();
         let within = |nodes: &[&str], all: &[&str]| {
             !nodes.is_empty() && nodes.iter().all(|it| all.contains(it))
@@ -156,16 +157,14 @@ impl<'a> Subject<'a> {
 /// The findings of a report by cause, the worst first.
 #[must_use]
 pub fn of_report(report: &StatusReport) -> Vec<Cause<'_>> {
-    let members = report.members.iter().chain(&report.witnesses);
-    let nodes: Vec<&str> = members.map(|it| it.name.as_str()).collect();
-    fold_findings(&report.findings, &report.answered_by.name, &nodes)
+    fold_findings(&report.findings, &report.answered_by.name)
 }
 
-/// The same for the findings of the node `me` in a mesh of these nodes.
+/// The same for the findings of the node `me`.
 #[must_use]
-pub fn fold_findings<'a>(findings: &'a [Finding], me: &str, nodes: &[&str]) -> Vec<Cause<'a>> {
-    let subjects = findings.iter().map(|it| (it, Subject::of(it, me, nodes)));
-    let mut all: Vec<(&Finding, Subject<'_>)> = subjects.collect();
+pub fn fold_findings<'a>(findings: &'a [Finding], me: &str) -> Vec<Cause<'a>> {
+    let scopes = findings.iter().map(|it| (it, Scope::of(it, me)));
+    let mut all: Vec<(&Finding, Scope<'_>)> = scopes.collect();
     // Every cause comes before what it can explain.
     all.sort_by_key(|(_, it)| {
         (
@@ -174,15 +173,12 @@ pub fn fold_findings<'a>(findings: &'a [Finding], me: &str, nodes: &[&str]) -> V
             !it.has_code(&EDGE_FAULTS),
         )
     });
-    let mut causes: Vec<(Subject<'_>, Cause<'a>)> = Vec::new();
-    for (finding, subject) in all {
-        match causes
-            .iter_mut()
-            .find(|(cause, _)| cause.explains(&subject))
-        {
+    let mut causes: Vec<(Scope<'_>, Cause<'a>)> = Vec::new();
+    for (finding, scope) in all {
+        match causes.iter_mut().find(|(cause, _)| cause.explains(&scope)) {
             Some((_, cause)) => cause.consequences.push(finding),
             None => causes.push((
-                subject,
+                scope,
                 Cause {
                     finding,
                     consequences: Vec::new(),
@@ -191,10 +187,10 @@ pub fn fold_findings<'a>(findings: &'a [Finding], me: &str, nodes: &[&str]) -> V
         }
     }
     let position = |cause: &Cause<'_>| findings.iter().position(|it| it == cause.finding);
-    causes.sort_by_key(|(subject, cause)| {
+    causes.sort_by_key(|(scope, cause)| {
         (
             Reverse(cause.severity()),
-            subject.unavailable_nodes().is_empty(),
+            scope.unavailable_nodes().is_empty(),
             position(cause),
         )
     });
@@ -204,49 +200,55 @@ pub fn fold_findings<'a>(findings: &'a [Finding], me: &str, nodes: &[&str]) -> V
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::finding::{Origin, Subject};
     use Health::{Critical, Degraded};
 
-    fn folded(findings: &[(Health, Code, &str)]) -> Vec<String> {
-        let finding = |&(severity, code, text): &(Health, Code, &str)| Finding {
+    fn folded<const N: usize>(findings: [(Health, Code, Subject); N]) -> Vec<String> {
+        let findings = findings.map(|(severity, code, subject)| Finding {
             severity,
             code: code.into(),
-            text: text.to_owned(),
+            text: "wal_level of db1, db2 and db3 has no meaning here".to_owned(),
             command: String::new(),
-        };
-        let findings: Vec<Finding> = findings.iter().map(finding).collect();
+            subject,
+        });
         let line = |cause: Cause<'_>| {
             let all = [cause.finding].into_iter().chain(cause.consequences);
             all.map(|it| it.code.as_str()).collect::<Vec<_>>().join(" ")
         };
-        let causes = fold_findings(&findings, "db1", &["db1", "db2", "db3"]);
-        causes.into_iter().map(line).collect()
+        fold_findings(&findings, "db1")
+            .into_iter()
+            .map(line)
+            .collect()
+    }
+
+    fn edge_down_on(members: &[&str], provider: &str) -> (Health, Code, Subject) {
+        let origin = Some(Origin {
+            code: Code::EdgeDown.into(),
+            members: members.iter().map(ToString::to_string).collect(),
+        });
+        (
+            Degraded,
+            Code::MemberProblem,
+            Subject {
+                origin,
+                ..Subject::peers([provider])
+            },
+        )
     }
 
     #[test]
     fn one_wrong_line_is_one_cause() {
-        let causes = folded(&[
-            (
-                Critical,
-                Code::CommitsUnsent,
-                "the commits of db1 reach no other node",
-            ),
-            (
-                Critical,
-                Code::ModuleMissing,
-                "PostgreSQL runs without the server module",
-            ),
+        let causes = folded([
+            (Critical, Code::CommitsUnsent, Subject::default()),
+            (Critical, Code::ModuleMissing, Subject::default()),
             (
                 Critical,
                 Code::SettingDrift,
-                "shared_preload_libraries is x",
+                Subject::setting("shared_preload_libraries"),
             ),
-            (Degraded, Code::EdgeDown, "changes of db2 don't arrive"),
-            (
-                Degraded,
-                Code::MemberProblem,
-                "edge_down on db2, db3: changes of db1 don't arrive",
-            ),
-            (Degraded, Code::SequenceEnds, "few values are left"),
+            (Degraded, Code::EdgeDown, Subject::peers(["db2"])),
+            edge_down_on(&["db2", "db3"], "db1"),
+            (Degraded, Code::SequenceEnds, Subject::default()),
         ]);
         let first = "setting_drift module_missing commits_unsent edge_down member_problem";
         assert_eq!(causes, [first, "sequence_ends"]);
@@ -254,16 +256,16 @@ mod tests {
 
     #[test]
     fn a_cause_explains_only_the_edges_of_its_own_node() {
-        let causes = folded(&[
-            (Critical, Code::SettingDrift, "archive_mode is off"),
-            (Degraded, Code::EdgeDown, "changes of db2 don't arrive"),
-            (Degraded, Code::EdgeDown, "changes of db3 don't arrive"),
+        let causes = folded([
             (
-                Degraded,
-                Code::MemberProblem,
-                "edge_down on db2: changes of db3 don't arrive",
+                Critical,
+                Code::SettingDrift,
+                Subject::setting("archive_mode"),
             ),
-            (Degraded, Code::PeerUnreachable, "db3 doesn't answer"),
+            (Degraded, Code::EdgeDown, Subject::peers(["db2"])),
+            (Degraded, Code::EdgeDown, Subject::peers(["db3"])),
+            edge_down_on(&["db2"], "db3"),
+            (Degraded, Code::PeerUnreachable, Subject::peers(["db3"])),
         ]);
         let peer = "peer_unreachable edge_down member_problem";
         assert_eq!(causes, ["setting_drift", peer, "edge_down"]);

@@ -1,7 +1,7 @@
 //! Selects the findings that a node shares, and presents those of others.
 
 use crate::cluster::state::NodeState;
-use crate::finding::{Finding, FindingCode, Health};
+use crate::finding::{Finding, FindingCode, Health, Origin, Subject};
 use crate::status::{MemberReport, StatusReport};
 
 /// The maximum number of findings in a record. The worst come first.
@@ -76,15 +76,6 @@ pub fn additional_findings<'a>(
     news
 }
 
-/// The code and the members of a finding that [`of_members`] has made, and the members' own text.
-#[must_use]
-pub fn split_member_finding(finding: &Finding) -> Option<(FindingCode, Vec<&str>, &str)> {
-    (finding.code.known() == Some(FindingCode::MemberProblem)).then_some(())?;
-    let (code, rest) = finding.text.split_once(" on ")?;
-    let (names, text) = rest.split_once(": ")?;
-    Some((code.parse().ok()?, names.split(", ").collect(), text))
-}
-
 /// The same as findings of this node. They have a code of their own, because scripts act locally on the others.
 #[must_use]
 pub fn of_members(own: &[Finding], members: &[MemberReport]) -> Vec<Finding> {
@@ -106,6 +97,13 @@ pub fn of_members(own: &[Finding], members: &[MemberReport]) -> Vec<Finding> {
             code: FindingCode::MemberProblem.into(),
             text: format!("{} on {names}: {}", finding.code, finding.text),
             command: format!("on {names}: {}", finding.command),
+            subject: Subject {
+                origin: Some(Origin {
+                    code: finding.code.clone(),
+                    members: members.into_iter().map(str::to_owned).collect(),
+                }),
+                ..finding.subject.clone()
+            },
         }
     };
     additional_findings(own, members)

@@ -12,7 +12,7 @@ use pgaa_core::cluster::record::{EdgeState, Endpoints, JoinPhase, Versions};
 use pgaa_core::cluster::state::NodeState;
 use pgaa_core::conflicts::report::ConflictsReport;
 use pgaa_core::finding::FindingCode;
-use pgaa_core::finding::{Finding, Health, WaitingOn};
+use pgaa_core::finding::{Finding, Health, Subject, WaitingOn};
 use pgaa_core::ids::{ClusterId, Lsn, NodeId, Ordinal};
 use pgaa_core::observed::SettingDrift;
 use pgaa_core::replication::tables::{TableWaiting, TablesReport};
@@ -141,6 +141,7 @@ pub fn mesh() -> StatusReport {
             text: "node-3's clock is 1.3 s ahead of this node's; last-update-wins rests on clocks \
                    that agree".into(),
             command: "systemctl status chrony; chronyc sources".into(),
+            subject: Subject::default(),
         },
         Finding {
             severity: Health::Critical,
@@ -148,6 +149,7 @@ pub fn mesh() -> StatusReport {
             text: "key public.orders.id is fed by the plain sequence public.orders_id_seq: two \
                    nodes will give the same value, and one of the two rows is lost".into(),
             command: "pgaa-agent sequences fix".into(),
+            subject: Subject::default(),
         },
     ];
     use EdgeState::{Connecting, Down, Missing, Replicating};
@@ -314,6 +316,7 @@ pub fn odd_clock() -> StatusReport {
                within 6.2 ms, and must be wrong"
             .into(),
         command: "on node-3: chronyc -n sources; chronyc makestep".into(),
+        subject: Subject::default(),
     };
     report
 }
@@ -526,6 +529,7 @@ pub fn backups_in_trouble() -> StatusReport {
                archive-push: HTTP request failed with 403 (Forbidden) [39]; see that backup.key_id and \
                backup.key_file are right".into(),
         command: "pgaa-agent backup status".into(),
+        subject: Subject::default(),
     }];
     report
 }

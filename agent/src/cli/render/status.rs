@@ -3,7 +3,7 @@
 use super::{Page, Tint, backup, conflicts, members, proof, topology, unreplicated, words};
 use pgaa_core::finding::{Finding, FindingCode, Health};
 use pgaa_core::status::causes::{self, Cause};
-use pgaa_core::status::{EnforcedFor, LocalReport, Progress, StatusReport, shared};
+use pgaa_core::status::{EnforcedFor, LocalReport, Progress, StatusReport};
 use pgaa_core::text::count_noun;
 
 /// With more nodes than this the matrix would crowd out everything else; `topology` has it.
@@ -442,8 +442,8 @@ fn write_causes(page: &mut Page, causes: &[Cause<'_>]) {
 fn list_consequences(cause: &Cause<'_>) -> String {
     let mut names: Vec<String> = Vec::new();
     for finding in &cause.consequences {
-        let name = match shared::split_member_finding(finding) {
-            Some((code, members, _)) => format!("{code} on {}", members.join(" and ")),
+        let name = match &finding.subject.origin {
+            Some(origin) => format!("{} on {}", origin.code, origin.members.join(" and ")),
             None => finding.code.to_string(),
         };
         if !names.contains(&name) {

@@ -13,7 +13,7 @@ use pgaa_core::backup::coverage::Restorable;
 use pgaa_core::backup::meshes::{MeshRelation, Meshes, OwnMesh};
 use pgaa_core::backup::repository::{StanzaContents, with_announcements};
 use pgaa_core::cluster::roster::Roster;
-use pgaa_core::finding::{Finding, FindingCode, Health};
+use pgaa_core::finding::{Finding, FindingCode, Health, Subject};
 use pgaa_core::ids::NodeId;
 use pgaa_core::restore::first_boot::RestoreSettings;
 use pgaa_core::status::{BackupOwner, BackupReport, LastBackup, RunningBackup};
@@ -334,12 +334,10 @@ impl BackupKeeper {
                 age.as_secs(),
                 hand_over.as_secs()
             );
-            return Some(new_finding(
-                Health::Degraded,
-                FindingCode::BackupOwnerGone,
-                text,
-                MOVE,
-            ));
+            return Some(Finding {
+                subject: Subject::peers([&owner.name]),
+                ..new_finding(Health::Degraded, FindingCode::BackupOwnerGone, text, MOVE)
+            });
         }
         let late = age > hand_over + VACANT_TOO_LONG;
         late.then(|| {
@@ -423,6 +421,7 @@ fn new_finding(severity: Health, code: FindingCode, text: String, command: &str)
         code: code.into(),
         text,
         command: command.to_owned(),
+        subject: Subject::default(),
     }
 }
 

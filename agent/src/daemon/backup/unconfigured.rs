@@ -3,7 +3,7 @@
 use crate::daemon::state::context::BackupContext;
 use log::warn;
 use pgaa_core::cluster::roster::Roster;
-use pgaa_core::finding::{Finding, FindingCode, Health};
+use pgaa_core::finding::{Finding, FindingCode, Health, Subject};
 use std::time::Duration;
 
 const PERIOD: Duration = Duration::from_secs(2);
@@ -62,5 +62,6 @@ fn unconfigured_finding(has_owner: bool) -> Finding {
         code: code.into(),
         text: text.to_owned(),
         command: REMEDY.to_owned(),
+        subject: Subject::default(),
     }
 }

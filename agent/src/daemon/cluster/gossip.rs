@@ -13,7 +13,7 @@ use crate::trust::keyring::Keyring;
 use anyhow::Context;
 use log::warn;
 use pgaa_core::cluster::reachability::Reach;
-use pgaa_core::finding::{Finding, FindingCode, Health};
+use pgaa_core::finding::{Finding, FindingCode, Health, Subject};
 use pgaa_core::ids::NodeId;
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
@@ -49,6 +49,7 @@ pub fn blocked_finding(node: &AgentState) -> Option<Finding> {
         code: FindingCode::GossipBlocked.into(),
         text: format!("this node reaches {} over TCP, but not over UDP, so a short stall counts as a failure", names.join(", ")),
         command: format!("allow UDP port {} between the nodes in both directions: check firewalls, network policies and published ports", node.settings.network.gossip_port),
+        subject: Subject::default(),
     })
 }
 

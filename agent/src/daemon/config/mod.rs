@@ -21,7 +21,7 @@ use futures_util::future::join_all;
 use log::{debug, warn};
 use pgaa_core::cluster::mesh_config::AppliedConfig;
 use pgaa_core::cluster::reachability::Reach;
-use pgaa_core::finding::{Finding, FindingCode, Health};
+use pgaa_core::finding::{Finding, FindingCode, Health, Subject};
 use pgaa_core::ids::NodeId;
 use std::sync::Arc;
 use std::time::Duration;
@@ -212,6 +212,7 @@ pub fn config_findings(node: &AgentState) -> Vec<Finding> {
         code: FindingCode::ConfigRefused.into(),
         text: format!("this node keeps its earlier settings: {}", refused.text),
         command: "correct that with pgaa-agent config set; or on this machine, and then systemctl reload pgaa-agent".to_owned(),
+        subject: Subject::default(),
     });
     refused
         .into_iter()

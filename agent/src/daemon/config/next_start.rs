@@ -13,7 +13,7 @@ use crate::postgres::instance::provision::{
 };
 use crate::postgres::instance::{held, next_start};
 use log::debug;
-use pgaa_core::finding::{Finding, FindingCode, Health};
+use pgaa_core::finding::{Finding, FindingCode, Health, Subject};
 use pgaa_core::observed::server_module::LIBRARIES;
 use pgaa_core::observed::{Fact, PostgresFacts, StartObstacle};
 use std::fs;
@@ -152,6 +152,7 @@ pub(super) fn parameter_findings(loaded: &Loaded) -> anyhow::Result<Vec<Finding>
         code: code.into(),
         text,
         command,
+        subject: Subject::default(),
     };
     let correction = |name: &String| match configured.get(name).map(|it| &it.origin) {
         Some(SettingOrigin::Mesh) | None => format!("pgaa-agent config unset {name}"),

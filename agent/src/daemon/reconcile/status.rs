@@ -9,7 +9,7 @@ use crate::daemon::{join, schema};
 use pgaa_core::cluster::lifecycle::Stage;
 use pgaa_core::cluster::state::NodeState;
 use pgaa_core::conflicts::undecided::UndecidedConflict;
-use pgaa_core::finding::{Finding, FindingCode, Health, WaitingOn};
+use pgaa_core::finding::{Finding, FindingCode, Health, Subject, WaitingOn};
 use pgaa_core::founding::FoundingStage;
 use pgaa_core::ids::NodeId;
 use pgaa_core::reconcile::report::StatusInputs;
@@ -157,6 +157,7 @@ fn collect_findings(node: &DaemonContext) -> Vec<Finding> {
             code: FindingCode::ClusterSplit.into(),
             text: reason,
             command: "pgaa-agent node list, on both sides".to_owned(),
+            subject: Subject::default(),
         });
     }
     if let Some(RestoreProgress::Failed(text)) = node.for_cluster.formation.restore()
@@ -169,6 +170,7 @@ fn collect_findings(node: &DaemonContext) -> Vec<Finding> {
             command:
                 "correct [restore] or [backup] on all machines, then: systemctl restart pgaa-agent"
                     .to_owned(),
+            subject: Subject::default(),
         });
     }
     findings.extend(refused_token(node));
@@ -191,6 +193,7 @@ fn collect_findings(node: &DaemonContext) -> Vec<Finding> {
         code: FindingCode::JoinProblem.into(),
         text: problem.text.clone(),
         command: problem.command.clone(),
+        subject: Subject::default(),
     }));
     findings.extend(rows_findings(node));
     findings.extend(keyless::keyless_findings(&node.for_rows));
@@ -206,6 +209,7 @@ fn rows_findings(node: &DaemonContext) -> Vec<Finding> {
         code: code.into(),
         text,
         command: command.to_owned(),
+        subject: Subject::default(),
     };
     let mut findings = view.incidents.findings();
     findings.extend(view.missing.iter().map(|(table, count)| {
@@ -268,6 +272,7 @@ fn unproven_backups_finding(node: &DaemonContext) -> Option<Finding> {
         code: FindingCode::BackupUnproven.into(),
         text: format!("the backups of this node could not be verified: {why}"),
         command: "pgaa-agent backup verify".to_owned(),
+        subject: Subject::default(),
     })
 }
 
@@ -310,6 +315,7 @@ fn unread_conflicts(node: &DaemonContext) -> Vec<Finding> {
         code: FindingCode::ConflictLogOff.into(),
         text: format!("conflicts are not recorded: {why}"),
         command: "pgaa-agent node restart".to_owned(),
+        subject: Subject::default(),
     };
     Vec::from_iter(
         node.for_conflicts
@@ -350,6 +356,7 @@ fn refused_token(node: &DaemonContext) -> Option<Finding> {
         command: format!(
             "pgaa-agent token create, on a member; {install}; then systemctl restart pgaa-agent"
         ),
+        subject: Subject::default(),
     })
 }
 
@@ -388,6 +395,7 @@ fn long_lived_token(node: &DaemonContext) -> Option<Finding> {
                 id.as_str()
             )
         },
+        subject: Subject::default(),
     })
 }
 
@@ -399,6 +407,7 @@ pub fn failure_finding(failure: &str) -> Finding {
         code: FindingCode::ActionFailed.into(),
         text: failure.to_owned(),
         command: "journalctl -u pgaa-agent".to_owned(),
+        subject: Subject::default(),
     }
 }
 

@@ -3,7 +3,7 @@
 use crate::daemon::state::context::RowsContext;
 use crate::events::EventKind;
 use crate::postgres::SqlError;
-use pgaa_core::finding::{Finding, FindingCode, Health};
+use pgaa_core::finding::{Finding, FindingCode, Health, Subject};
 use pgaa_core::text::count_noun;
 
 /// Reports the entries after the last reported ones. What was there before the agent started is no news.
@@ -49,6 +49,7 @@ pub fn set_aside_findings(node: &RowsContext) -> Vec<Finding> {
         command: "select * from pgaa.repairs where rule ~ 'excludes it'; insert what you need, \
                   corrected, and delete it there"
             .to_owned(),
+        subject: Subject::default(),
     };
     waiting.iter().map(finding).collect()
 }

@@ -5,7 +5,7 @@ use crate::daemon::state::context::SchemaContext;
 use crate::daemon::state::periodic::Job;
 use crate::events::EventKind;
 use crate::postgres::SequenceCheck;
-use pgaa_core::finding::{Finding, FindingCode, Health};
+use pgaa_core::finding::{Finding, FindingCode, Health, Subject};
 use pgaa_core::observed::SequenceFacts;
 use pgaa_core::text::abbreviate_names;
 use pgaa_core::time::Mono;
@@ -95,6 +95,7 @@ pub(super) fn overlap_finding(node: &SchemaContext) -> Option<Finding> {
             abbreviate_names(&names, names.len() as u64, NAMED_MAX)
         ),
         command: "pgaa-agent sequences fix".to_owned(),
+        subject: Subject::default(),
     })
 }
 

@@ -10,7 +10,7 @@ use crate::events::EventKind;
 use anyhow::{Context, bail};
 use pgaa_core::cluster::reachability::Reach;
 use pgaa_core::cluster::roster::Roster;
-use pgaa_core::finding::{Finding, FindingCode, Health};
+use pgaa_core::finding::{Finding, FindingCode, Health, Subject};
 use pgaa_core::ids::NodeId;
 use pgaa_core::quorum::majority_of;
 use pgaa_core::schema::lease::claim::LeaseObstacle;
@@ -78,6 +78,7 @@ pub fn schema_findings(node: &SchemaContext) -> Vec<Finding> {
         code: code.into(),
         text,
         command: command.to_owned(),
+        subject: Subject::default(),
     };
     let indexes = node.schema.index_work();
     let failed = indexes.problems.iter().map(|problem| {

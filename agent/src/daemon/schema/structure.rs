@@ -11,7 +11,7 @@ use anyhow::{Context, Result, ensure};
 use pgaa_core::cluster::reachability::Reach;
 use pgaa_core::cluster::record::NodeRecord;
 use pgaa_core::cluster::state::NodeState;
-use pgaa_core::finding::{Finding, FindingCode, Health};
+use pgaa_core::finding::{Finding, FindingCode, Health, Subject};
 use pgaa_core::ids::{DataEpoch, NodeId};
 use pgaa_core::schema::order::SchemaDifference;
 use pgaa_core::verify::{DifferentObject, StructureReport};
@@ -155,5 +155,6 @@ pub(super) fn difference_finding(node: &SchemaContext) -> Option<Finding> {
         command: "pgaa-agent verify shows them; on the node that is wrong, correct them as a superuser after SET \
                   pgaa.replicate_schema = off"
             .to_owned(),
+        subject: Subject::default(),
     })
 }

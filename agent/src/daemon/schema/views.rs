@@ -4,7 +4,7 @@ use crate::daemon::state::context::SchemaContext;
 use crate::daemon::state::periodic::Job;
 use crate::events::EventKind;
 use crate::postgres::SqlError;
-use pgaa_core::finding::{Finding, FindingCode, Health};
+use pgaa_core::finding::{Finding, FindingCode, Health, Subject};
 use std::time::Duration;
 
 const JOB: Job = Job::polling("refreshing materialized views", Duration::from_secs(1));
@@ -46,6 +46,7 @@ pub(super) fn view_findings(node: &SchemaContext) -> Vec<Finding> {
         code: FindingCode::RefreshFailed.into(),
         text: in_words(view, why),
         command: "correct the cause, or drop the view; the agent retries".to_owned(),
+        subject: Subject::default(),
     };
     node.schema.stale_views().iter().map(finding).collect()
 }

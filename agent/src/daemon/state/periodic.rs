@@ -5,7 +5,7 @@ use log::{debug, warn};
 use parking_lot::Mutex;
 use pgaa_core::cluster::lifecycle::Stage;
 use pgaa_core::cluster::state::NodeState;
-use pgaa_core::finding::{Finding, FindingCode, Health};
+use pgaa_core::finding::{Finding, FindingCode, Health, Subject};
 use pgaa_core::time::Mono;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -162,6 +162,7 @@ impl FailingJobs {
             text: format!("{} keeps failing: {why}", job.name),
             command: "correct the cause, and the agent retries; journalctl -u pgaa-agent"
                 .to_owned(),
+            subject: Subject::default(),
         };
         if !failing.contains_key(job.name) {
             warn!("{}", finding.text);

@@ -12,7 +12,7 @@ use pgaa_core::backup::repository::Gap;
 use pgaa_core::cluster::record::{
     EdgeReport, HomeAnnouncement, LateEdges, NodeRecord, SpoolReport, Versions,
 };
-use pgaa_core::finding::{Finding, Health, ReportedCode};
+use pgaa_core::finding::{Finding, Health, ReportedCode, Subject};
 use pgaa_core::ids::{DataEpoch, KeyPrint, Lsn, NodeId};
 use pgaa_core::status::shared::SHARED_MAX;
 use pgaa_core::time::Wall;
@@ -193,6 +193,10 @@ pub(super) fn encode_record(record: &NodeRecord) -> wire::NodeRecord {
 
 fn decode_finding(finding: wire::SharedFinding) -> Decoded<Finding> {
     let code = decode_text("finding.code", finding.code, SHORT_BYTES_MAX)?;
+    let peers = finding
+        .peers
+        .into_iter()
+        .map(|name| decode_text("finding.peers", name, SHORT_BYTES_MAX));
     Ok(Finding {
         severity: if finding.critical {
             Health::Critical
@@ -202,6 +206,14 @@ fn decode_finding(finding: wire::SharedFinding) -> Decoded<Finding> {
         code: ReportedCode::new(NameKind::Code.current(&code).map_or(code, str::to_owned)),
         text: decode_text("finding.text", finding.text, TEXT_BYTES_MAX)?,
         command: decode_text("finding.command", finding.command, TEXT_BYTES_MAX)?,
+        subject: Subject {
+            peers: peers.collect::<Decoded<_>>()?,
+            setting: finding
+                .setting
+                .map(|name| decode_text("finding.setting", name, SHORT_BYTES_MAX))
+                .transpose()?,
+            origin: None,
+        },
     })
 }
 
@@ -211,6 +223,17 @@ fn encode_finding(finding: &Finding) -> wire::SharedFinding {
         code: encode_text(stable_code(&finding.code), SHORT_BYTES_MAX),
         text: encode_text(&finding.text, TEXT_BYTES_MAX),
         command: encode_text(&finding.command, TEXT_BYTES_MAX),
+        peers: finding
+            .subject
+            .peers
+            .iter()
+            .map(|name| encode_text(name, SHORT_BYTES_MAX))
+            .collect(),
+        setting: finding
+            .subject
+            .setting
+            .as_ref()
+            .map(|name| encode_text(name, SHORT_BYTES_MAX)),
     }
 }
 

@@ -15,7 +15,7 @@ use pgaa_core::cluster::record::{
 };
 use pgaa_core::cluster::roster::{Decree, FoundingMember, Roster, Tombstone};
 use pgaa_core::cluster::state::NodeState;
-use pgaa_core::finding::{Finding, FindingCode, Health};
+use pgaa_core::finding::{Finding, FindingCode, Health, Subject};
 use pgaa_core::founding::{Ballot, DataHeld, Hello, Request, Response};
 use pgaa_core::ids::{ClusterId, DataEpoch, KeyPrint, LineageId, Lsn};
 use pgaa_core::time::Wall;
@@ -235,6 +235,10 @@ impl Maker {
                 code: FindingCode::Clock.into(),
                 text: "it is wrong".to_owned(),
                 command: "chronyc makestep".to_owned(),
+                subject: Subject {
+                    setting: Some("wal_level".to_owned()),
+                    ..Subject::peers(["db2", "db3"])
+                },
             }],
             written_at: Wall(self.0.random()),
         }

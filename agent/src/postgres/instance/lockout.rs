@@ -2,7 +2,7 @@
 
 use super::hba::split_fields;
 use crate::config::Settings;
-use pgaa_core::finding::{Finding, FindingCode, Health};
+use pgaa_core::finding::{Finding, FindingCode, Health, Subject};
 use std::net::IpAddr;
 
 /// A rule of `postgres.access_rules` that rejects every login from a network of `postgres.clients`.
@@ -26,6 +26,7 @@ impl Lockout {
             command:
                 "remove it from postgres.access_rules: PostgreSQL rejects whatever no rule admits"
                     .to_owned(),
+            subject: Subject::default(),
         }
     }
 }

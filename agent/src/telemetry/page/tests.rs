@@ -6,7 +6,7 @@ use crate::cli::render::fixture;
 use crate::events::Severity;
 use pgaa_core::cluster::reachability::Reach;
 use pgaa_core::cluster::record::EdgeState;
-use pgaa_core::finding::{Finding, FindingCode, ReportedCode};
+use pgaa_core::finding::{Finding, FindingCode, ReportedCode, Subject};
 use pgaa_core::ids::NodeId;
 use pgaa_core::status::{EdgeRow, MemberReport, shared};
 use pgaa_core::time::Mono;
@@ -22,6 +22,7 @@ fn finding(code: ReportedCode, text: &str) -> Finding {
         code,
         text: text.to_owned(),
         command: "pgaa-agent verify".to_owned(),
+        subject: Subject::default(),
     }
 }
 

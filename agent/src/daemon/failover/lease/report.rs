@@ -4,7 +4,7 @@ use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::context::FailoverContext;
 use pgaa_core::cluster::lifecycle::Stage;
 use pgaa_core::failover::home_lease::Obstacle;
-use pgaa_core::finding::{Finding, FindingCode, Health};
+use pgaa_core::finding::{Finding, FindingCode, Health, Subject};
 use pgaa_core::ids::NodeId;
 use std::time::Duration;
 
@@ -72,6 +72,7 @@ pub fn lease_findings(node: &FailoverContext) -> Vec<Finding> {
             text: format!("{why}, so it may take writes although it is not the home"),
             command: "give all nodes the same [writes], then systemctl restart pgaa-agent"
                 .to_owned(),
+            subject: Subject::default(),
         });
     }
     if view.home.is_none() && node.clocks.mono().since(since) > VACANCY_MAX {
@@ -85,6 +86,7 @@ pub fn lease_findings(node: &FailoverContext) -> Vec<Finding> {
             command:
                 "pgaa-agent node list; start the nodes that are down, or remove those that are lost"
                     .to_owned(),
+            subject: Subject::default(),
         });
     }
     findings

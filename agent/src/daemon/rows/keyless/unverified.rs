@@ -7,7 +7,7 @@ use crate::daemon::state::context::RowsContext;
 use crate::peer::KeylessCheckRequest;
 use crate::postgres::{LARGE_OBJECTS, UnverifiedTable};
 use anyhow::{anyhow, ensure};
-use pgaa_core::finding::{Finding, FindingCode, Health};
+use pgaa_core::finding::{Finding, FindingCode, Health, Subject};
 use pgaa_core::keyless::compare_keyless;
 use pgaa_core::rows::{QueueReason, QueuedKey};
 use pgaa_core::time::Mono;
@@ -180,6 +180,7 @@ pub fn keyless_findings(node: &RowsContext) -> Vec<Finding> {
             LARGE_OBJECTS => verify::SEND_LARGE_OBJECTS.to_owned(),
             _ => format!("pgaa-agent verify --repair --from NODE '{}'", table.replace('\'', r"'\''")),
         },
+        subject: Subject::default(),
     });
     diverged.collect()
 }
