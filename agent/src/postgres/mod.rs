@@ -25,7 +25,8 @@ mod tables;
 
 pub use backup::recovery::{RecoveryProgress, recovery_progress};
 pub use checkup::examine_database;
-pub use client::session::{ServerAddress, SqlError};
+pub use client::error::SqlError;
+pub use client::session::ServerAddress;
 pub use client::wire::{ServerRefusal, WireError};
 pub use conflicts::expiry::{Expired, Expiry};
 pub use copy::target::{CopyInto, CopySession};

@@ -4,9 +4,10 @@
 //! of the catalogs follows. The tables, the settings and whatever else changes seldom are read again when that has
 //! changed, and by a [sweep](pgaa_core::reconcile::sweep). It changes nothing.
 
+use super::client::error::{SqlError, error_chain};
 use super::client::purpose::Purpose;
 use super::client::session::ServerAddress;
-use super::client::session::{Session, SqlError, column, error_chain, scalar, sql};
+use super::client::session::{Session, column, scalar, sql};
 use super::instance::audit::{self, Audit};
 use super::instance::required::RequiredSettings;
 use super::instance::setting_rows;

@@ -3,8 +3,9 @@
 //!
 //! Must not touch anything of the user's.
 
+use super::client::error::SqlError;
 use super::client::purpose::Purpose;
-use super::client::session::{Session, SqlError, column, scalar, sql};
+use super::client::session::{Session, column, scalar, sql};
 use super::{OWN_SET, schema};
 use crate::postgres::client::pool::Pool;
 use crate::postgres::ddl::Ddl;

@@ -1,8 +1,9 @@
 //! Observes the server's archiver and its backlog, and ends a hanging archive command.
 
 use super::Archive;
+use crate::postgres::client::error::SqlError;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{SqlError, column, scalar, sql};
+use crate::postgres::client::session::{column, scalar, sql};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use pgaa_core::backup::archiving::ArchiverFacts;

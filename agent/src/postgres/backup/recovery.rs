@@ -3,10 +3,9 @@
 //! Must not know what is restored, and why.
 
 use super::Archive;
+use crate::postgres::client::error::SqlError;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{
-    ServerAddress, Session, Sql, SqlError, column, scalar, sql,
-};
+use crate::postgres::client::session::{ServerAddress, Session, Sql, column, scalar, sql};
 use pgaa_core::time::Wall;
 
 /// The progress of a recovering server.

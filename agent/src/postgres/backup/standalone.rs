@@ -1,8 +1,9 @@
 //! The statements that turn a dump of the mesh's database into one for a server without pgaa.
 
 use super::Archive;
+use crate::postgres::client::error::SqlError;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{SqlError, sql};
+use crate::postgres::client::session::sql;
 
 impl Archive {
     /// Statements that create the application's roles.

@@ -1,6 +1,7 @@
 //! Connections to PostgreSQL: sessions, their settings, connection strings and the wire protocol.
 
 pub mod conninfo;
+pub(super) mod error;
 pub mod pinned;
 pub(super) mod pool;
 pub(super) mod purpose;

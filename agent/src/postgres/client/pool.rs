@@ -1,7 +1,8 @@
 //! The sessions in the mesh's database, which the handles of all subjects share.
 
+use super::error::SqlError;
 use super::purpose::Purpose;
-use super::session::{Params, ServerAddress, Session, Sql, SqlError, scalar, sql};
+use super::session::{Params, ServerAddress, Session, Sql, scalar, sql};
 use crate::config::Settings;
 use parking_lot::Mutex;
 use pgaa_core::policy::ConflictResolution;

@@ -1,8 +1,9 @@
 //! Removes the copies of rows that conflicts, repairs and incidents have left in the database.
 
 use super::Conflicts;
+use crate::postgres::client::error::SqlError;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{SqlError, column, scalar, sql};
+use crate::postgres::client::session::{column, scalar, sql};
 use serde::Serialize;
 use std::time::Duration;
 

@@ -1,8 +1,9 @@
 //! Reads the history of conflicts and their counts, and keeps whose the origins are.
 
 use super::Conflicts;
+use crate::postgres::client::error::SqlError;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{Params, SqlError, column, scalar, sql};
+use crate::postgres::client::session::{Params, column, scalar, sql};
 use pgaa_core::conflicts::report::{ConflictCounts, HotSpot, ShownConflict, Suggestion};
 use pgaa_core::ids::{Lsn, NodeId};
 use pgaa_core::time::Wall;

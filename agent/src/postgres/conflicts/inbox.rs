@@ -3,8 +3,9 @@
 //! Must not know what is done about either.
 
 use super::Conflicts;
+use crate::postgres::client::error::SqlError;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{SqlError, column, sql};
+use crate::postgres::client::session::{column, sql};
 use crate::postgres::rows::queue;
 use pgaa_core::clock::distrust::Period;
 use pgaa_core::conflicts::WorkerFailure;

@@ -3,8 +3,9 @@
 //! Must not know why it can't be applied.
 
 use super::Conflicts;
+use crate::postgres::client::error::SqlError;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{SqlError, scalar, sql};
+use crate::postgres::client::session::{scalar, sql};
 use pgaa_core::conflicts::Commit;
 use pgaa_core::ids::Lsn;
 use std::time::Duration;

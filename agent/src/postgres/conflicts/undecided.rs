@@ -3,8 +3,9 @@
 //! Must not know who decides.
 
 use super::Conflicts;
+use crate::postgres::client::error::SqlError;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{SqlError, scalar, sql};
+use crate::postgres::client::session::{scalar, sql};
 use pgaa_core::conflicts::undecided::UndecidedConflict;
 use pgaa_core::rows::RowValues;
 use pgaa_core::verify::Key;

@@ -3,8 +3,9 @@
 //! Must not know the protocol: `daemon::join` does.
 
 use super::Copier;
+use crate::postgres::client::error::{SqlError, error_chain};
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{SqlError, column, error_chain, scalar, sql};
+use crate::postgres::client::session::{column, scalar, sql};
 use crate::postgres::rows::deletes::DELETES_SLOT;
 use pgaa_core::ids::{DataEpoch, Lsn, NodeId};
 use pgaa_core::join::ServerFacts;

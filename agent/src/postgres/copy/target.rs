@@ -1,8 +1,9 @@
 //! The local side of a join's copy: sessions that load tables, and the steps that are finished.
 
 use super::Copier;
+use crate::postgres::client::error::SqlError;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{Session, SqlError, column, scalar, sql};
+use crate::postgres::client::session::{Session, column, scalar, sql};
 use crate::postgres::replication::edges::hold_number;
 use crate::postgres::source::{LOADER, SourceTable};
 use bytes::Bytes;

@@ -4,8 +4,9 @@
 //! Must not decide when that is due.
 
 use super::Copier;
+use crate::postgres::client::error::{SqlError, error_chain};
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{SqlError, column, error_chain, sql};
+use crate::postgres::client::session::{column, sql};
 use pgaa_core::time::Mono;
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -4,8 +4,9 @@
 //! Must not touch the privileges of anything else.
 
 use super::Ddl;
+use crate::postgres::client::error::SqlError;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{Session, SqlError, sql};
+use crate::postgres::client::session::{Session, sql};
 use std::sync::atomic::Ordering;
 
 impl Ddl {

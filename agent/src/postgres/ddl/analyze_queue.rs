@@ -2,8 +2,9 @@
 
 use super::Ddl;
 use super::yielding::YieldTo;
+use crate::postgres::client::error::{SqlError, error_chain};
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{SqlError, column, error_chain, sql};
+use crate::postgres::client::session::{column, sql};
 use uuid::Uuid;
 
 impl Ddl {

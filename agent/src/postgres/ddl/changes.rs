@@ -3,8 +3,9 @@
 //! Event triggers and apply workers do the rest (`schema/functions/capture/`, `schema/functions/apply/`).
 
 use super::Ddl;
+use crate::postgres::client::error::SqlError;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{SqlError, column, scalar, sql};
+use crate::postgres::client::session::{column, scalar, sql};
 use crate::postgres::rows::queue;
 use pgaa_core::ids::NodeId;
 use pgaa_core::rows::{QueueReason, QueuedKey};

@@ -1,8 +1,9 @@
 //! This node is copied from the author of a statement that fails here (`schema/functions/apply/way_out.sql`).
 
 use super::Ddl;
+use crate::postgres::client::error::SqlError;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{SqlError, scalar, sql};
+use crate::postgres::client::session::{scalar, sql};
 use crate::postgres::source::Source;
 use pgaa_core::ids::NodeId;
 

@@ -1,10 +1,9 @@
 //! Indexes that another node has created with CONCURRENTLY: they are created here beside the streams.
 
 use super::Ddl;
+use crate::postgres::client::error::{SqlError, error_chain};
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{
-    Params, Session, Sql, SqlError, column, error_chain, scalar, sql,
-};
+use crate::postgres::client::session::{Params, Session, Sql, column, scalar, sql};
 use std::sync::atomic::Ordering;
 use tokio_postgres::error::SqlState;
 use uuid::Uuid;

@@ -4,8 +4,9 @@
 
 use super::Ddl;
 use crate::postgres::OWN_SET;
+use crate::postgres::client::error::SqlError;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{Session, SqlError, column, sql};
+use crate::postgres::client::session::{Session, column, sql};
 use pgaa_core::ids::{NodeId, Ordinal};
 use pgaa_core::schema::lease::Term;
 use std::collections::BTreeMap;

@@ -1,8 +1,9 @@
 //! Sessions whose locks keep schema changes of other nodes waiting.
 
 use super::Ddl;
+use crate::postgres::client::error::SqlError;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{SqlError, column, sql};
+use crate::postgres::client::session::{column, sql};
 
 /// Such a session, or a prepared transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -3,8 +3,9 @@
 //! Must not know what follows from it.
 
 use super::Ddl;
+use crate::postgres::client::error::SqlError;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{SqlError, column, scalar, sql};
+use crate::postgres::client::session::{column, scalar, sql};
 use crate::postgres::source::Source;
 use anyhow::bail;
 use pgaa_core::ids::{Lsn, NodeId};

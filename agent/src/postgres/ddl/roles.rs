@@ -3,8 +3,9 @@
 //! travel the owners that `REASSIGN OWNED` has changed.
 
 use super::Ddl;
+use crate::postgres::client::error::SqlError;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{Session, SqlError, column, sql};
+use crate::postgres::client::session::{Session, column, sql};
 use crate::postgres::instance::owner_password::Verifier;
 use crate::postgres::source::Source;
 use pgaa_core::ids::NodeId;

@@ -3,8 +3,9 @@
 //! Each node has a range of the values; `functions/sequences/` divides them. Changes nothing unasked.
 
 use super::Ddl;
+use crate::postgres::client::error::SqlError;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{Session, SqlError, column, scalar, sql};
+use crate::postgres::client::session::{Session, column, scalar, sql};
 use pgaa_core::observed::SequenceFacts;
 use std::collections::BTreeMap;
 

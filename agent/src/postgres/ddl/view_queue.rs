@@ -2,8 +2,9 @@
 
 use super::Ddl;
 use super::yielding::YieldTo;
+use crate::postgres::client::error::{SqlError, error_chain};
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{Params, SqlError, column, error_chain, scalar, sql};
+use crate::postgres::client::session::{Params, column, scalar, sql};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use uuid::Uuid;

@@ -1,8 +1,9 @@
 //! Runs a long statement, and cancels it when it blocks more urgent work.
 
 use super::Ddl;
+use crate::postgres::client::error::SqlError;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{Params, Session, SqlError, scalar, sql};
+use crate::postgres::client::session::{Params, Session, scalar, sql};
 use std::pin::pin;
 use std::time::Duration;
 

@@ -1,7 +1,8 @@
 //! The lease of the home and the sequences that follow it, on the local server and on the home's.
 
+use super::client::error::SqlError;
 use super::client::purpose::Purpose;
-use super::client::session::{APPLICATION_NAME, SqlError, column, scalar, sql};
+use super::client::session::{APPLICATION_NAME, column, scalar, sql};
 use super::client::wire::Wire;
 use super::source::{Source, SourceError};
 use crate::postgres::client::pool::Pool;

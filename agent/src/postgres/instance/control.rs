@@ -3,10 +3,11 @@
 use super::audit::{self, Audit, FileRow, SettingRow};
 use super::required::RequiredSettings;
 use crate::config::Parameters;
+use crate::postgres::client::error::SqlError;
 use crate::postgres::client::pinned;
 use crate::postgres::client::pool::Pool;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{self, Session, SqlError, column, scalar, sql};
+use crate::postgres::client::session::{self, Session, column, scalar, sql};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;

@@ -3,8 +3,9 @@
 //! Decides nothing (`pgaa_core::failover::durability` does).
 
 use super::Replication;
+use crate::postgres::client::error::SqlError;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{Session, SqlError, column, scalar, sql};
+use crate::postgres::client::session::{Session, column, scalar, sql};
 use pgaa_core::ids::Lsn;
 use std::collections::BTreeMap;
 use tokio_postgres::types::PgLsn;

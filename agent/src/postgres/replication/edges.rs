@@ -9,8 +9,9 @@
 //! the provider exists before, and the stream starts where the slot starts.
 
 use super::Replication;
+use crate::postgres::client::error::SqlError;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{Params, Session, SqlError, column, scalar, sql};
+use crate::postgres::client::session::{Params, Session, column, scalar, sql};
 use crate::postgres::{OWN_SET, SUBSCRIBED_SETS};
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill};

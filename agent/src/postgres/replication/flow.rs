@@ -1,8 +1,9 @@
 //! Tells the server module which subscribers may delay commits, and reads what it has done.
 
 use super::Replication;
+use crate::postgres::client::error::SqlError;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{SqlError, column, sql};
+use crate::postgres::client::session::{column, sql};
 use pgaa_core::replication::flow::{DEFAULT_MAX_LAG_S, FlowReading};
 
 impl Replication {

@@ -4,8 +4,9 @@
 //! Has a connection of its own, so that a long statement never looks like a dead node.
 
 use super::Replication;
+use crate::postgres::client::error::SqlError;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{Session, SqlError, scalar, sql};
+use crate::postgres::client::session::{Session, scalar, sql};
 use pgaa_core::ids::{DataEpoch, NodeId};
 
 /// When a heartbeat reaches the disk, and with it everything that was committed before it. Only

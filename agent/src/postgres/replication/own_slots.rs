@@ -4,7 +4,8 @@
 //! advances during a long one would take quadratic time and release nothing. So they are deferred, and read at most three
 //! times its WAL in all.
 
-use crate::postgres::client::session::{Session, SqlError, scalar, sql};
+use crate::postgres::client::error::SqlError;
+use crate::postgres::client::session::{Session, scalar, sql};
 use tokio_postgres::types::PgLsn;
 
 /// Is an advance worth its cost now?

@@ -1,8 +1,9 @@
 //! The server module's receivers, which write the streams to their spools.
 
 use super::Replication;
+use crate::postgres::client::error::SqlError;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{Session, SqlError, scalar, sql};
+use crate::postgres::client::session::{Session, scalar, sql};
 use pgaa_core::ids::Lsn;
 use pgaa_core::observed::{AwaitedPosition, OrderFacts, ReceiverFacts};
 use serde::Deserialize;

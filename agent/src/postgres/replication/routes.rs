@@ -3,8 +3,9 @@
 //! Must not know why a provider is relayed.
 
 use super::Replication;
+use crate::postgres::client::error::SqlError;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{Session, SqlError, column, sql};
+use crate::postgres::client::session::{Session, column, sql};
 use pgaa_core::observed::{AwaitedPosition, OrderFacts, ReceiverFacts, Route};
 use std::collections::BTreeMap;
 use std::time::Duration;

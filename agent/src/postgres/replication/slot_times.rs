@@ -5,7 +5,7 @@
 use super::Replication;
 use crate::config::Settings;
 use crate::durable;
-use crate::postgres::client::session::SqlError;
+use crate::postgres::client::error::SqlError;
 use log::warn;
 use pgaa_core::observed::SlotFacts;
 use pgaa_core::replication::slot_identity::{FileIdentity, SlotIdentities};

@@ -1,8 +1,9 @@
 //! Observes the two processes of an edge: the apply worker here, and the WAL sender on the provider.
 
 use super::Replication;
+use crate::postgres::client::error::SqlError;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{SqlError, scalar, sql};
+use crate::postgres::client::session::{scalar, sql};
 use crate::postgres::client::wire::WireError;
 use crate::postgres::source::{Source, SourceError};
 use pgaa_core::replication::stall::{LockOwner, SenderObservation, StreamProcess};

@@ -4,8 +4,9 @@
 
 use super::Rows;
 use super::queries::{WHAT, number_parameter, table_queries, unexpected_result};
+use crate::postgres::client::error::SqlError;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{SqlError, column, scalar, sql};
+use crate::postgres::client::session::{column, scalar, sql};
 use pgaa_core::verify::{Digest, Key, Range, RowHash};
 use std::collections::BTreeMap;
 use tokio_postgres::Row;

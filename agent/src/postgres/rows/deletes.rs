@@ -8,8 +8,9 @@
 use super::Rows;
 use super::queries::{canonical_keys, queries_if_any};
 use super::queue;
+use crate::postgres::client::error::SqlError;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{Session, SqlError, column, scalar, sql};
+use crate::postgres::client::session::{Session, column, scalar, sql};
 use crate::postgres::replication::own_slots;
 use log::warn;
 use pgaa_core::ids::{Lsn, NodeId};

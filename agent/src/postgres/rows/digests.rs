@@ -5,8 +5,9 @@
 use super::Rows;
 use super::hash_cursor::HashCursor;
 use super::queries::table_queries;
+use crate::postgres::client::error::SqlError;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{Session, SqlError};
+use crate::postgres::client::session::Session;
 use crate::postgres::source::begin_in_snapshot;
 use pgaa_core::verify::{Digest, Key};
 use std::sync::Arc;

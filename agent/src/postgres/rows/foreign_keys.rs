@@ -1,8 +1,9 @@
 //! Rows that refer to nothing. Replication checks no foreign key, and nor does a repair.
 
 use super::Rows;
+use crate::postgres::client::error::SqlError;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{Params, Session, SqlError, column, scalar, sql};
+use crate::postgres::client::session::{Params, Session, column, scalar, sql};
 use pgaa_core::rows::Referrers;
 use pgaa_core::verify::{Key, Orphans, Range};
 use std::collections::BTreeSet;

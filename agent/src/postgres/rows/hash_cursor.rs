@@ -2,8 +2,9 @@
 
 use super::Rows;
 use super::write_back::lost_row_queries;
+use crate::postgres::client::error::SqlError;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{Session, SqlError, scalar};
+use crate::postgres::client::session::{Session, scalar};
 use std::sync::Arc;
 use tokio_postgres::Row;
 

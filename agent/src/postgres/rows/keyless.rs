@@ -5,8 +5,9 @@
 use super::Rows;
 use super::compare::ComparedTable;
 use super::queries::{WHAT, unexpected_result};
+use crate::postgres::client::error::SqlError;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{Session, SqlError, column, scalar, sql};
+use crate::postgres::client::session::{Session, column, scalar, sql};
 use pgaa_core::keyless::{Bucket, BucketQuery, CountRepair};
 use pgaa_core::rows::RowValues;
 use std::collections::BTreeMap;

@@ -3,8 +3,9 @@
 
 use super::Rows;
 use super::queue::as_json;
+use crate::postgres::client::error::SqlError;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{Sql, SqlError, column, sql};
+use crate::postgres::client::session::{Sql, column, sql};
 use pgaa_core::verify::Key;
 use std::collections::BTreeMap;
 

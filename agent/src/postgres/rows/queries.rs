@@ -1,6 +1,7 @@
 //! The queries that compare and repair one table, as the server itself writes them.
 
-use crate::postgres::client::session::{Session, SqlError, column, scalar, sql};
+use crate::postgres::client::error::SqlError;
+use crate::postgres::client::session::{Session, column, scalar, sql};
 use pgaa_core::verify::Key;
 use std::collections::BTreeMap;
 

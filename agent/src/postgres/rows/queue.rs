@@ -3,8 +3,9 @@
 //! Must not know why a row is queued, or how it is resolved.
 
 use super::Rows;
+use crate::postgres::client::error::SqlError;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{Session, Sql, SqlError, column, scalar, sql};
+use crate::postgres::client::session::{Session, Sql, column, scalar, sql};
 use pgaa_core::rows::{ORDER_MAX, QueueReason, QueuedKey};
 use pgaa_core::verify::Key;
 use serde::Serialize;

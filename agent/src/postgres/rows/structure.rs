@@ -3,8 +3,9 @@
 //! Must not know what they are compared with.
 
 use super::Rows;
+use crate::postgres::client::error::SqlError;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{SqlError, column, sql};
+use crate::postgres::client::session::{column, sql};
 use pgaa_core::verify::{Definition, ObjectName, ObjectPage};
 use std::collections::BTreeMap;
 

@@ -1,8 +1,9 @@
 //! The list of tables that are compared, but not repaired unasked.
 
 use super::Rows;
+use crate::postgres::client::error::SqlError;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{SqlError, column, scalar, sql};
+use crate::postgres::client::session::{column, scalar, sql};
 use std::time::SystemTime;
 
 /// A row of `pgaa.unverified_table`.

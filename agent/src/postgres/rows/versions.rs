@@ -7,8 +7,9 @@ use super::queries::{
     Queries, WHAT, canonical_keys, number_parameter, table_queries, unexpected_result,
 };
 use super::queue::as_json;
+use crate::postgres::client::error::SqlError;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{Session, SqlError, column, scalar, sql};
+use crate::postgres::client::session::{Session, column, scalar, sql};
 use pgaa_core::ids::NodeId;
 use pgaa_core::rows::{ANY_VERSION, Content, RowState, Stamp, ValuePart, Version};
 use pgaa_core::verify::Key;

@@ -4,8 +4,9 @@
 //! Must not know which rows, nor why.
 
 use super::Rows;
+use crate::postgres::client::error::SqlError;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{Session, Sql, SqlError, column, scalar, sql};
+use crate::postgres::client::session::{Session, Sql, column, scalar, sql};
 use pgaa_core::verify::Key;
 use tokio_postgres::Row;
 

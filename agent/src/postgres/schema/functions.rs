@@ -6,7 +6,8 @@
 //! Many of them run in the sessions of ordinary roles. So they set what they depend on, qualify every name, and
 //! contain no backslash, whose meaning depends on `standard_conforming_strings`.
 
-use crate::postgres::client::session::{Session, Sql, SqlError, sql};
+use crate::postgres::client::error::SqlError;
+use crate::postgres::client::session::{Session, Sql, sql};
 use crate::postgres::module;
 use ring::digest::{Context, SHA256};
 

@@ -5,8 +5,9 @@
 mod functions;
 mod migrations;
 
+use super::client::error::SqlError;
 use super::client::pool::supported_format;
-use super::client::session::{Params, Session, Sql, SqlError, scalar, sql};
+use super::client::session::{Params, Session, Sql, scalar, sql};
 use migrations::MIGRATIONS;
 
 /// The files that the queries for rows need, each by the name of a function. A restored copy of an old backup lacks them.

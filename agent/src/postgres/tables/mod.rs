@@ -4,9 +4,10 @@
 
 mod triggers;
 
+use crate::postgres::client::error::SqlError;
 use crate::postgres::client::pool::Pool;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{Session, SqlError, column, scalar, sql};
+use crate::postgres::client::session::{Session, column, scalar, sql};
 use crate::postgres::ddl::sequences;
 use crate::postgres::{USER_SET, schema};
 use pgaa_core::observed::{ReplicaTrigger, SequenceFacts, TableFacts};

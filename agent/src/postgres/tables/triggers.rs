@@ -2,8 +2,9 @@
 
 use super::Tables;
 use crate::postgres::OWN_SET;
+use crate::postgres::client::error::SqlError;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{SqlError, scalar, sql};
+use crate::postgres::client::session::{scalar, sql};
 use pgaa_core::ids::NodeId;
 use std::collections::BTreeSet;
 

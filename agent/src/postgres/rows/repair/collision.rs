@@ -1,9 +1,10 @@
 //! Finds the row that blocks a repair, and makes the loser of a collision give way.
 
 use super::{RepairAttempt, Repairs, in_order};
+use crate::postgres::client::error::SqlError;
 use crate::postgres::client::pool::{Pool, PooledSession};
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{SqlError, scalar};
+use crate::postgres::client::session::scalar;
 use crate::postgres::rows::queries::{Queries, WHAT, table_queries, unexpected_result};
 use crate::postgres::rows::versions::version_token;
 use futures_util::future::{try_join_all, try_join3};
