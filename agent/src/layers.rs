@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// From the top: a layer imports only those below it.
+/// The daemon's layers, from the top: a layer imports only those below it.
 const DAEMON: [&str; 15] = [
     "process",
     "api",

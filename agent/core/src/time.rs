@@ -35,8 +35,8 @@ pub struct Wall(pub i64);
 /// Both readings, taken at the same moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Now {
-    /// For intervals and time-outs.
+    /// The monotonic time, for intervals and time-outs.
     pub mono: Mono,
-    /// For people and logs.
+    /// The wall-clock time, for people and logs.
     pub wall: Wall,
 }

@@ -41,7 +41,7 @@ pub enum BackupConfError {
     BadSecret {
         /// The secret's description.
         what: &'static str,
-        /// In which file.
+        /// The file that has the secret.
         file: PathBuf,
     },
 }

@@ -45,7 +45,7 @@ pub enum BackupError {
     Ended {
         /// The pgBackRest command.
         command: String,
-        /// By which signal.
+        /// The signal that ended the process.
         signal: i32,
     },
     /// The output doesn't match pgBackRest's documentation.

@@ -77,8 +77,9 @@ impl PgBackRest {
         self.config.clone()
     }
 
-    /// For restores. They follow the present settings, without changing the file that the live server archives with. Only a
-    /// service sees systemd's credentials, so a command that lacks a secret uses the agent's file instead.
+    /// Configures pgBackRest for restores. They follow the present settings, without changing the file that the live
+    /// server archives with. Only a service sees systemd's credentials, so a command that lacks a secret uses the
+    /// agent's file instead.
     pub fn for_restores(self) -> Result<PgBackRest, BackupConfError> {
         if !self.config.exists() {
             return self.write_config(None).map(|_| self);
@@ -122,7 +123,7 @@ impl PgBackRest {
         info::parse_info(&answer.stdout)
     }
 
-    /// The same, with the moment up to which the WAL of each stanza was archived, and its coverage.
+    /// Lists the repository, with each stanza's last archived time and its coverage.
     pub async fn contents(&self) -> Result<Vec<StanzaContents>, BackupError> {
         let mut all = self.info(None).await?;
         for contents in &mut all {

@@ -642,7 +642,7 @@ pub enum DemoCommand {
     },
 }
 
-/// For how many machines a token is; `None` for any number.
+/// The number of machines that a token admits; `None` for any number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Machines(pub Option<u32>);
 

@@ -1,4 +1,4 @@
-//! How a command ends: the exit codes, and failures that know theirs.
+//! The exit codes, and the failures that map to them.
 
 use crate::config::ConfigError;
 use crate::control::client::ClientError;

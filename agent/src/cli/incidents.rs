@@ -76,7 +76,7 @@ fn parse_assignment(text: &str) -> Result<(String, String), &'static str> {
 }
 
 impl IncidentCommand {
-    /// What the agent is asked, and how its answer is printed.
+    /// Returns the request for the agent, and the format of its answer.
     pub fn into_act(self) -> (Act, Output) {
         let act = match self {
             IncidentCommand::Show { incident, output } => {

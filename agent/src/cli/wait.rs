@@ -52,7 +52,7 @@ pub async fn run_wait(
     }
 }
 
-/// With a time of zero: is it so now?
+/// Checks the condition once, for a timeout of zero.
 async fn check_once(global: &Global, goal: Goal) -> Result<Exit, CommandFailure> {
     let json = connect_to_agent(global).await?.status().await?;
     let outcome = match check_reached(goal, &parse_report(&json)?) {

@@ -110,7 +110,7 @@ impl Clocks {
     }
 }
 
-/// So good a bracket is not tried again.
+/// A bracket this narrow needs no retry.
 const BRACKET_GOOD_US: i64 = 10;
 
 /// A process is seldom interrupted twice within microseconds.

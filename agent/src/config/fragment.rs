@@ -26,7 +26,7 @@ pub enum SettingValue {
 pub struct Entry {
     /// "section.key"; in the table of keys.
     pub key: &'static str,
-    /// To this.
+    /// The new value.
     pub value: SettingValue,
     /// Here.
     pub origin: SettingOrigin,

@@ -40,7 +40,7 @@ pub enum KeyKind {
 }
 
 impl KeyKind {
-    /// For people: "a string", "a whole number from 1 to 65535".
+    /// Describes the kind for people: "a string", "a whole number from 1 to 65535".
     #[must_use]
     pub fn describe(self) -> String {
         match self {

@@ -41,7 +41,7 @@ impl fmt::Display for SettingOrigin {
 pub struct ConfigProblem {
     /// Where.
     pub origin: SettingOrigin,
-    /// With which key; empty when it is the file as a whole.
+    /// The key that has the problem; empty if it concerns the whole file.
     pub key: String,
     /// The problem, and the next step.
     pub text: String,
@@ -72,7 +72,7 @@ impl fmt::Display for ConfigProblem {
 /// Everything that is wrong with a configuration; at least one problem.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConfigError {
-    /// In the order of files and lines.
+    /// The problems, in the order of files and lines.
     pub problems: Vec<ConfigProblem>,
 }
 

@@ -168,7 +168,7 @@ pub struct NetworkSettings {
 pub enum NetworkProfile {
     /// Within one site: probe 0.5 s, suspicion 3 s.
     Lan,
-    /// For several sites: probe 1.5 s, suspicion 8 s.
+    /// The timings for several sites: probe 1.5 s, suspicion 8 s.
     Wan,
 }
 
@@ -236,9 +236,9 @@ impl PathSettings {
 /// `writes.mode`
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WriteMode {
-    /// On every node.
+    /// Applications write on every node.
     Any,
-    /// Only on the home.
+    /// Applications write only on the home.
     Home,
 }
 

@@ -48,7 +48,7 @@ fn write_line(text: &mut String, line: &str, origin: &SettingOrigin, is_beside: 
     };
 }
 
-/// With quotes where it needs them.
+/// Formats a TOML key, quoted if necessary.
 pub(super) fn toml_key(name: &str) -> String {
     toml_edit::Key::new(name).to_string()
 }

@@ -1,4 +1,4 @@
-//! Where configuration lies, and stage two: all of it merged, each value with its origin.
+//! Locates the configuration, and merges it into values that know their origin.
 //!
 //! Later layers win, key by key; a list replaces a list.
 
@@ -37,7 +37,7 @@ impl Sources {
         Sources::layered(root, &root.join("etc/pgaa"))
     }
 
-    /// The same, with another directory in the place of `/etc/pgaa`.
+    /// The sources with another directory in place of `/etc/pgaa`.
     #[must_use]
     pub fn layered(root: &Path, directory: &Path) -> Sources {
         let layers = vec![
@@ -60,7 +60,7 @@ impl Sources {
         }
     }
 
-    /// With these variables on top. Names and values that aren't UTF-8 are no settings of ours.
+    /// Adds environment variables as the top layer. Names and values that aren't UTF-8 are no settings of ours.
     #[must_use]
     pub fn with_variables(
         mut self,

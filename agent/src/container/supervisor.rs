@@ -23,7 +23,8 @@ use tokio::signal::unix::{self, SignalKind, signal};
 /// The interval between two checks for a requested or due restart.
 const POLL: Duration = Duration::from_millis(250);
 
-/// Before a failed process is restarted, doubled each time. The agent reverts a failed start within the longest pause.
+/// The first delay before a failed process is restarted; it doubles each time. The agent reverts a failed start within
+/// the longest pause.
 const BACKOFF_MIN: Duration = Duration::from_millis(500);
 const BACKOFF_MAX: Duration = Duration::from_secs(30);
 

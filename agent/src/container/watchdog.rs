@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-/// The same as `WatchdogSec=` of the agent's unit.
+/// The watchdog's timeout, which equals `WatchdogSec=` of the agent's unit.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 
 pub(super) struct Watchdog {

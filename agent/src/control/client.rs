@@ -164,7 +164,7 @@ impl Client {
         })
     }
 
-    /// The same, waiting this long for an answer that the agent has in memory.
+    /// Sets the timeout for answers that the agent has in memory.
     #[must_use]
     pub fn with_timeout(self, time_limit: Duration) -> Client {
         Client {

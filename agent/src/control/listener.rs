@@ -44,7 +44,7 @@ pub enum SocketError {
     Io {
         /// The failed operation.
         verb: &'static str,
-        /// With which file.
+        /// The file that the operation failed on.
         path: PathBuf,
         /// Why not.
         source: io::Error,

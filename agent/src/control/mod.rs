@@ -70,7 +70,7 @@ pub enum Act {
     TokenCreate {
         /// How long it shall be valid; the agent's default when `None`.
         ttl: Option<Duration>,
-        /// For how many machines; any number when `None`.
+        /// The number of machines that the token admits; `None` for any number.
         machines: Option<u32>,
     },
     /// List the tokens, without their secrets.
@@ -112,7 +112,7 @@ pub enum Act {
     },
     /// Drain, and leave the mesh.
     Leave {
-        /// Without waiting for nodes that can't be reached.
+        /// Whether to ignore unreachable nodes.
         force: bool,
     },
     /// Remove a dead node from the mesh for ever.
@@ -148,7 +148,7 @@ pub enum Act {
     },
     /// Found the cluster without the nodes that are missing.
     FoundOnlyMe {
-        /// To whom this node has promised itself, as the operator sees it: what must be so.
+        /// The candidate that the operator expects to hold this node's promise.
         promise_holder: Option<NodeId>,
     },
     /// Show to whom this node has promised itself.
@@ -198,9 +198,9 @@ pub enum Act {
 pub struct ActOutcome {
     /// Was it done?
     pub done: bool,
-    /// For people, with the next step when it was refused.
+    /// The answer for people, with the next step when it was refused.
     pub text: String,
-    /// The same for programs; `null` when there is nothing beside the text.
+    /// The answer for programs; `null` if there is only the text.
     pub json: serde_json::Value,
 }
 
@@ -225,7 +225,7 @@ impl ActOutcome {
         }
     }
 
-    /// With a document for programs.
+    /// Adds a document for programs.
     #[must_use]
     pub fn with_json(self, json: serde_json::Value) -> ActOutcome {
         ActOutcome { json, ..self }

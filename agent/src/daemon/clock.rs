@@ -97,7 +97,7 @@ pub async fn measure_peers(node: Arc<ClockContext>) {
 #[derive(Debug)]
 struct Bursts {
     running: JoinSet<()>,
-    /// With whom.
+    /// The peers whose clocks are measured.
     with: Arc<Mutex<BTreeSet<NodeId>>>,
     permits: Arc<Semaphore>,
 }

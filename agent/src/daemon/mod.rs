@@ -50,7 +50,7 @@ use tokio::task::JoinSet;
 /// How many nodes may wait to be asked for their records.
 const HINTS_MAX: usize = 1024;
 
-/// Before a restart for new settings, so that the command that has caused it gets its answer.
+/// The delay before a restart for new settings, so that the command that has caused it gets its answer.
 const ANSWER_TIME: Duration = Duration::from_millis(200);
 
 /// Runs the agent until a stop signal, and restarts it within this process when its settings change. If it can't start

@@ -334,7 +334,7 @@ impl Demo {
         )
     }
 
-    /// The same for a node that was to be added: the others go on.
+    /// Removes a node whose join has failed. The others keep running.
     async fn clean_up_failed_join(&mut self, index: usize, error: Error) -> Error {
         let name = self.state.nodes[index].name.clone();
         if !error.is::<Interrupted>() {

@@ -20,7 +20,7 @@ const ERASE_LINE: &str = "\r\x1b[2K";
 /// The output stream for progress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stream {
-    /// To the one who reads the results.
+    /// Standard output, for results.
     Out,
     /// Beside the results, which are for a program.
     Err,

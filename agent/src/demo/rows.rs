@@ -73,7 +73,7 @@ async fn has_table(client: &Client) -> Result<bool> {
 pub struct Arrivals {
     /// The nodes, in order.
     pub nodes: Vec<String>,
-    /// By writer, then by reader; `None` on the diagonal.
+    /// The delays, by writer, then by reader; `None` on the diagonal.
     pub after_ms: Vec<Vec<Option<u64>>>,
 }
 

@@ -59,7 +59,7 @@ impl LastReport {
 /// The awaited condition and its timeout.
 #[derive(Debug, Clone)]
 pub struct DemoGoal {
-    /// In words, for the message when it isn't reached.
+    /// The description for the error if the goal isn't reached.
     pub what: &'static str,
     /// Is it reached, with this many nodes?
     pub reached: fn(&StatusReport, usize) -> bool,

@@ -1,4 +1,4 @@
-//! Where peers are looked for: static addresses, DNS names, the output of a program.
+//! Discovers peers from static addresses, DNS names or a program's output.
 //!
 //! Must not decide who founds or joins; it only turns seeds into addresses.
 

@@ -68,7 +68,7 @@ pub enum FrameError {
     /// The ring has no key to seal with.
     #[error("the gossip keyring holds no key to seal with")]
     NoKey,
-    /// Not sealed by a holder of the key, or damaged on the way.
+    /// The frame is not sealed by a holder of the key, or damaged on the way.
     #[error(
         "a frame in the name of {0} is forged or damaged; the sender may be of another cluster"
     )]
@@ -79,13 +79,13 @@ pub enum FrameError {
     /// It is so late that it may have been received before.
     #[error("a frame of {0} is too old to be checked for repetition")]
     Late(NodeId),
-    /// From before the sender's last start.
+    /// The frame is from before the sender's last start.
     #[error(
         "a frame of {sender} is of generation {generation}, but {newest} has arrived before; check the \
          machine, which may have been rolled back"
     )]
     OldBoot {
-        /// In whose name.
+        /// The claimed sender.
         sender: NodeId,
         /// The generation of the frame.
         generation: u64,
@@ -98,9 +98,9 @@ pub enum FrameError {
              other; run 'pgaa-agent image prepare' on images before they are copied"
     )]
     Twin {
-        /// In whose name.
+        /// The claimed sender.
         sender: NodeId,
-        /// Their generation.
+        /// The generation that both have.
         generation: u64,
     },
     /// This node hears itself.

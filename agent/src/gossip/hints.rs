@@ -56,7 +56,7 @@ pub enum BadHint {
     /// No bytes at all.
     #[error("an empty hint")]
     Empty,
-    /// Not what it should be.
+    /// The hint can't be decoded.
     #[error("a malformed hint")]
     Malformed(#[from] postcard::Error),
 }

@@ -13,7 +13,7 @@ const WORDS: usize = (WINDOW / WORD_BITS) as usize;
 /// The result of checking a counter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Freshness {
-    /// Not seen before.
+    /// The frame was not seen before.
     New,
     /// Seen before.
     Seen,

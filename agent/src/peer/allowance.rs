@@ -1,4 +1,4 @@
-//! How many bytes are read from the other end of a connection before it has proved anything.
+//! Limits the bytes that are read from a connection before it has authenticated.
 //!
 //! Counts below HTTP/2 and gRPC, so that neither of them can be made to keep or decode more. Must
 //! not judge proofs.
@@ -19,12 +19,12 @@ const UNPROVEN_BYTES_MAX: usize = 8 * 1024;
 pub(super) struct Allowance(AtomicUsize);
 
 impl Allowance {
-    /// For a connection whose other end has proved nothing yet.
+    /// The allowance of an unauthenticated connection.
     pub(super) fn unproven() -> Arc<Allowance> {
         Arc::new(Allowance(AtomicUsize::new(UNPROVEN_BYTES_MAX)))
     }
 
-    /// Without a limit, for members.
+    /// The allowance of a member, which has no limit.
     pub(super) fn unlimited() -> Arc<Allowance> {
         Arc::new(Allowance(AtomicUsize::new(usize::MAX)))
     }

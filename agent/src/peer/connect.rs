@@ -16,8 +16,8 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-/// For connecting and the handshake together. Shorter than a call's time-out, so that the caller
-/// hears the cause.
+/// The timeout for connecting and the handshake together. Shorter than a call's time-out, so that the caller hears the
+/// cause.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// How long sent bytes may stay unacknowledged before the kernel gives a connection up.

@@ -12,14 +12,14 @@ use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// For one member. It needs one, and a few more while connections break or its founding ends.
+/// The connection limit for one member. It needs one, and a few more while connections break or its founding ends.
 const MEMBER_MAX: usize = 32;
-/// For callers that have proved nothing, from one address where a member is expected. Several nodes
-/// may be behind it, and each pairs some times a second while the cluster forms.
+/// The connection limit for callers that have proved nothing, from one address where a member is expected. Several
+/// nodes may be behind it, and each pairs some times a second while the cluster forms.
 const EXPECTED_MAX: usize = 64;
-/// For such callers from one other address.
+/// The connection limit for such callers from one other address.
 const ADDRESS_MAX: usize = 16;
-/// For all callers that have proved nothing and come from addresses where no member is expected.
+/// The connection limit for all callers that have proved nothing and come from addresses where no member is expected.
 const STRANGERS_MAX: usize = 64;
 /// How long a place stays taken at least. A TLS handshake costs a fraction of a millisecond of
 /// computing, so the places limit that as well: 64 handshakes a second from a stranger's address.

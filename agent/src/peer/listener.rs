@@ -27,11 +27,11 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tonic::transport::server::Connected;
 
-/// For the handshake: longer than an agent waits for it when it dials.
+/// The timeout for the handshake: longer than an agent waits for it when it dials.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
-/// For everything on a connection that proves no membership: one pairing, which takes at most 5 s.
+/// The timeout for everything on a connection that proves no membership: one pairing, which takes at most 5 s.
 const UNPROVEN_LIFETIME: Duration = Duration::from_secs(8);
-/// After the system could not accept (most likely no file descriptor is left).
+/// The pause after `accept` has failed, usually for lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// The facts of a connection, available to each of its requests.

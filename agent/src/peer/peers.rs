@@ -40,15 +40,15 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Response, Status};
 use zeroize::Zeroizing;
 
-/// For a call that only reads or remembers something.
+/// The timeout for a call that only reads or remembers something.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
-/// For a lease: the member writes it to disk first.
+/// The timeout for a lease: the member writes it to disk first.
 const LEASE_TIMEOUT: Duration = Duration::from_secs(5);
-/// For a step of a join: making a slot waits for transactions that are open.
+/// The timeout for a step of a join: making a slot waits for transactions that are open.
 const STEP_TIMEOUT: Duration = Duration::from_secs(30);
 /// The timeout for reading rows: a range that is not in memory is read from disk.
 const COMPARE_TIMEOUT: Duration = Duration::from_secs(65);
-/// For a restart of a member's server; a little less than the command line waits.
+/// The timeout for a restart of a member's server; a little less than the command line waits.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(590);
 /// The keepalive interval and timeout of an idle connection. A pulled cable or a frozen machine causes no error by
 /// itself.

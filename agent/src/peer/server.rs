@@ -31,7 +31,7 @@ use tonic::transport::Server;
 const STREAMS_MAX: u32 = 32;
 /// Size of a request's headers, in bytes; ours are below 1 KiB.
 const HEADERS_BYTES_MAX: u32 = 16 * 1024;
-/// For any one call, above the longest that a caller waits.
+/// The timeout for any one call, above the longest that a caller waits.
 const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a shutdown waits for calls that are under way.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(1);

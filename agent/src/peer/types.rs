@@ -30,7 +30,7 @@ use zeroize::Zeroizing;
 pub struct Refusal {
     /// A stable word for programs: "removed", "not_ready", "wrong_token".
     pub code: String,
-    /// For people, with the next step.
+    /// The explanation for people, with the next step.
     pub message: String,
 }
 
@@ -71,7 +71,7 @@ pub enum PairingQuestion {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[expect(clippy::large_enum_variant, reason = "one exists for each pairing")]
 pub enum PairingAnswer {
-    /// To a question of the founding protocol.
+    /// The answer to a question of the founding protocol.
     Founding(Response),
     /// You are a member.
     Enrolled(Enrolled),
@@ -240,7 +240,7 @@ pub enum CompareAnswer {
 pub enum RowCheckRequest {
     /// The state of these keys.
     States(Vec<Key>),
-    /// The same, but it need not read its latest deletes if it has all these rows.
+    /// Reads the rows' states. A node that has all these rows may omit its latest deletes.
     Versions(Vec<Key>),
     /// All keys that begin like these.
     Begins(Vec<Key>),
@@ -278,9 +278,9 @@ pub struct KeylessAnswer {
     pub shape: i64,
     /// The first page that was not read; `None` at the table's end.
     pub next_page: Option<u32>,
-    /// By their numbers.
+    /// The buckets, by their numbers.
     pub buckets: BTreeMap<u64, Bucket>,
-    /// By their hashes.
+    /// The rows, by their hashes.
     pub contents: BTreeMap<u64, RowValues>,
 }
 

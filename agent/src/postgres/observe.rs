@@ -57,7 +57,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// The cache between two observations.
 #[derive(Default)]
 pub(super) struct ObservationCache {
-    /// With the catalog's changes before it was read.
+    /// The last reading, with the catalog's changes before it.
     untrusted_code: Option<(Mono, Option<i64>, Vec<String>)>,
     session: Option<ObservationSession>,
     heard: BTreeMap<NodeId, (u64, Mono)>,
@@ -417,7 +417,7 @@ impl Observer {
         Ok(())
     }
 
-    /// From the last reading, unless a catalog has changed or a sweep is due.
+    /// Returns the facts from the last reading, unless a catalog has changed or a sweep is due.
     async fn catalog_facts(
         &self,
         session: &Session,
@@ -572,7 +572,7 @@ async fn read_slots(session: &Session) -> Result<BTreeMap<String, SlotFacts>, Sq
     rows.iter().map(slot).collect()
 }
 
-/// With them comes [`PostgresFacts::anomalies`].
+/// Reads the subscriptions, and [`PostgresFacts::anomalies`].
 async fn read_subscriptions(
     session: &Session,
 ) -> Result<(BTreeMap<String, SubscriptionFacts>, Option<u64>), SqlError> {

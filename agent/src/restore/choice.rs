@@ -20,9 +20,9 @@ use pgaa_core::time::Wall;
 pub struct RestoreSource {
     /// The moment to restore.
     pub target: Target,
-    /// From this stanza, whichever mesh it belongs to.
+    /// Restore from this stanza, whichever mesh it belongs to.
     pub stanza: Option<String>,
-    /// From the mesh whose ID begins like this; by default from this node's.
+    /// Restore from the mesh whose ID begins like this; by default from this node's.
     pub mesh: Option<String>,
 }
 

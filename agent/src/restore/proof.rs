@@ -35,7 +35,7 @@ use tokio::time::timeout;
 
 /// The name of the slot, which lasts for a moment.
 const SLOT: &str = "pgaa_proof";
-/// So often one is begun again because a backup was removed meanwhile.
+/// The maximum number of attempts if backups are removed during them.
 const TRIES_MAX: u32 = 3;
 /// How long a snapshot may take to be had: it waits for every transaction that is open.
 const SNAPSHOT_MAX: Duration = Duration::from_secs(120);

@@ -71,7 +71,7 @@ pub enum ScratchError {
     Io {
         /// The failed operation.
         verb: &'static str,
-        /// With what.
+        /// The path that the operation failed on.
         path: PathBuf,
         /// Why not.
         source: io::Error,
@@ -87,11 +87,11 @@ fn io_error(verb: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Scratc
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RestorePurpose {
-    /// For people: stays until it is discarded.
+    /// A copy for people: stays until it is discarded.
     Side,
-    /// To become the database of a new mesh: nothing of the old one stays in it.
+    /// A copy that is to become the database of a new mesh: nothing of the old one stays in it.
     Anew,
-    /// For one command: left behind only when that was killed.
+    /// A copy for one command: left behind only when that was killed.
     Passing,
 }
 
@@ -117,11 +117,11 @@ pub struct Manifest {
     made_directory: bool,
     /// How far it has come.
     pub stage: RestoreStage,
-    /// To where.
+    /// The recovery target.
     pub target: Target,
-    /// From whose backups.
+    /// The stanza that was restored.
     pub stanza: Stanza,
-    /// From which.
+    /// The backup that was restored.
     pub backup: String,
     /// The last commit it holds, in PostgreSQL's words.
     pub recovered_to: Option<String>,

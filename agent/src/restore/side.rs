@@ -29,7 +29,7 @@ const PORT: u16 = 5432;
 const CONTROL_MAX: Duration = Duration::from_secs(180);
 /// How often is looked whether it has recovered.
 const POLL_EVERY: Duration = Duration::from_millis(100);
-/// After so many looks it is asked whether it runs at all: it has ended, or never began.
+/// The number of polls after which the agent checks that the server runs at all.
 const EXIT_POLLS: u32 = 50;
 /// How much of its log is shown when it fails, lines.
 const LOG_LINES: usize = 8;

@@ -40,7 +40,7 @@ const CONNECTION_MAX: Duration = Duration::from_secs(2);
 /// The maximum size of a request's head. hyper accepts no lower limit.
 const HEAD_BYTES_MAX: usize = 8 * 1024;
 
-/// After each connection. So a flood of them takes a few percent of one core from the database.
+/// The pause after each connection. So a flood of them takes a few percent of one core from the database.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(1);
 
 /// Serves until the sender of the reports is gone. The reports' arrival is the loop's pulse.

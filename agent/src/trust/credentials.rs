@@ -93,9 +93,9 @@ pub struct Enrolment {
     pub name: PeerName,
     /// The trusted CAs.
     pub ca: Vec<CertificateDer<'static>>,
-    /// From when the certificate counts.
+    /// The start of the certificate's validity.
     pub not_before: Wall,
-    /// Until when.
+    /// The certificate's expiry.
     pub not_after: Wall,
 }
 
@@ -110,9 +110,9 @@ pub struct Installed {
     pub enrolment: Option<Enrolment>,
     /// Judges peers' certificates.
     pub verifier: Verifier,
-    /// For connections that come in.
+    /// The TLS configuration for inbound connections.
     pub server: Arc<ServerConfig>,
-    /// For connections that go out.
+    /// The TLS configuration for outbound connections.
     pub client: Arc<ClientConfig>,
     /// Grows with every installation.
     pub serial: u64,

@@ -36,16 +36,16 @@ pub enum KeyringError {
         /// Why.
         source: Box<KeyringError>,
     },
-    /// Not one key, or more than can be kept.
+    /// The keyring has no key, or too many.
     #[error("a keyring holds 1 to {KEYS_MAX} keys, not {0}")]
     Count(usize),
     /// Two keys with one id.
     #[error("two keys of the keyring have the id {0}")]
     Twice(u32),
-    /// Not 32 bytes.
+    /// A key doesn't have 32 bytes.
     #[error("key {0} of the keyring is not 32 bytes")]
     Length(u32),
-    /// Not hexadecimal, or not JSON at all.
+    /// The content is not hexadecimal, or not JSON at all.
     #[error("the keyring is not what this version writes")]
     Format,
     /// The operating system gave no random numbers.

@@ -58,7 +58,7 @@ pub fn host_name(node: NodeId) -> String {
 /// A certificate's names make no sense.
 #[derive(Debug, Error, Clone, PartialEq, Eq)]
 pub enum BadCertificate {
-    /// Not a certificate.
+    /// The data is not a certificate.
     #[error("this is not an X.509 certificate")]
     Form,
     /// A certificate of something else.

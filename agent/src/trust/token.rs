@@ -19,7 +19,7 @@ const TEXT_BYTES_MAX: usize = 256;
 /// The reason why a token's text is invalid. Never shows any of it: a damaged secret is still one.
 #[derive(Debug, Error, Clone, Copy, PartialEq, Eq)]
 pub enum BadToken {
-    /// Not three parts, or another prefix.
+    /// The token doesn't have three parts, or has another prefix.
     #[error("a join token looks like pgaa1.<id>.<64 hexadecimal digits>; this text does not")]
     Form,
     /// The part in the middle.

@@ -79,7 +79,7 @@ pub struct TokenEntry {
     pub machines_max: Option<u32>,
 }
 
-/// For whom the token of the token file is good once the cluster is founded.
+/// The machines that the token file's token admits once the cluster is founded.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Expected {
     /// The nodes that found the cluster.

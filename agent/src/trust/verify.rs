@@ -57,9 +57,9 @@ pub enum ProvenBy {
 pub struct Proven {
     /// The proof of a peer's identity.
     pub by: ProvenBy,
-    /// For whom it speaks.
+    /// The name that the certificate proves.
     pub name: PeerName,
-    /// Until when.
+    /// The certificate's expiry.
     pub not_after: Wall,
 }
 

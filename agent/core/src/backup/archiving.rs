@@ -226,7 +226,7 @@ fn stop_archiving(now: Wall, state: &Archiving, facts: &ArchiverFacts, on: bool)
 }
 
 impl Archiving {
-    /// From now on all is archived. `before` is up to when this node's WAL is in the repository.
+    /// Starts archiving all WAL. `before` is the time up to which this node's WAL is in the repository.
     #[must_use]
     pub fn after_start(&self, now: Wall, before: Option<Wall>) -> Archiving {
         Archiving {

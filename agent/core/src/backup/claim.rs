@@ -40,7 +40,7 @@ pub struct BackupClaim {
 pub struct OwnerRequest {
     /// The requested owner.
     pub target: NodeId,
-    /// With this epoch; void when a claim has it or a higher one.
+    /// The requested epoch. The request is void once a claim has it or a higher one.
     pub epoch: u64,
 }
 
@@ -54,7 +54,7 @@ pub struct BackupAnnouncement {
     /// The operator's request for another owner.
     #[serde(rename = "wish")]
     pub owner_request: Option<OwnerRequest>,
-    /// Up to when its WAL is in the repository, while it archives.
+    /// The time up to which its WAL is in the repository, while it archives.
     pub archived_until: Option<Wall>,
     /// The end of the continuous WAL, if archiving has stopped or restarted since the last full backup. Later moments
     /// in this stanza can't be restored.

@@ -23,7 +23,7 @@ pub struct BackupPolicy {
     pub enabled: bool,
     /// Nodes that are to own the backups if one of them can, by name.
     pub prefer_nodes: Vec<String>,
-    /// The same by site, after the nodes.
+    /// The preferred sites, which rank after the preferred nodes.
     pub prefer_sites: Vec<String>,
     /// Nodes that never own them.
     pub exclude_nodes: Vec<String>,
@@ -106,11 +106,11 @@ impl fmt::Display for Stanza {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum BackupKind {
-    /// On the backup before it, whichever that is.
+    /// Builds on the previous backup of any kind.
     Incremental,
-    /// On the last full one.
+    /// Builds on the last full backup.
     Differential,
-    /// On nothing.
+    /// Needs no other backup.
     Full,
 }
 

@@ -1,4 +1,4 @@
-//! Up to which moment the WAL in the repository can be replayed.
+//! Finds the time up to which the repository's WAL can be replayed.
 //!
 //! Recovery to a time needs a commit behind it, and a segment comes into the repository later than the
 //! last commit in it was made: after its upload, or after all that has waited before it. When it came

@@ -20,8 +20,8 @@ pub struct StanzaContents {
     pub backups: Vec<BackupSet>,
     /// The newest segment of its WAL, where there is any.
     pub wal_last: Option<String>,
-    /// Up to when it can be restored, as its node has said; else when the newest segment came there, beyond which
-    /// nothing can. It is missing if it wasn't checked.
+    /// The latest restorable time as the stanza's node has reported it, or else the arrival of its newest segment. It
+    /// is missing if it wasn't checked.
     pub archived_at: Option<Wall>,
     /// The major version of PostgreSQL that has written it.
     #[serde(default)]
@@ -72,7 +72,7 @@ pub struct BackupSet {
 /// A span of time of which any moment can be restored.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoreWindow {
-    /// From whose WAL.
+    /// The stanza whose WAL covers the window.
     pub stanza: Stanza,
     /// The node's name when the first backup of it was taken.
     pub node_name: String,
@@ -85,9 +85,9 @@ pub struct RestoreWindow {
 /// A span of time of which nothing can be restored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Gap {
-    /// After this moment.
+    /// The start of the gap, exclusive.
     pub from: Wall,
-    /// Before this one.
+    /// The end of the gap, exclusive.
     pub until: Wall,
 }
 

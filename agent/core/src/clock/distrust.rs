@@ -32,7 +32,7 @@ pub struct Period {
 pub enum TrustChange {
     /// Two clocks are too far apart now, by so much.
     Apart(Pair, i64),
-    /// They agree again.
+    /// The clocks agree again.
     Agree(Pair),
 }
 

@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// From `lo_us` to `hi_us`, both included; never empty.
+/// The range from `lo_us` to `hi_us`, both included; never empty.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Interval {
     /// The least it can be.

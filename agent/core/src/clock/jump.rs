@@ -19,9 +19,9 @@ const LATE_MAX: Duration = Duration::from_secs(3);
 pub struct Ticks {
     /// Microseconds since 1970.
     pub wall_us: i64,
-    /// Without the time in which the machine was suspended (CLOCK_MONOTONIC).
+    /// The uptime without suspensions (CLOCK_MONOTONIC).
     pub monotonic_us: i64,
-    /// With it (CLOCK_BOOTTIME).
+    /// The uptime including suspensions (CLOCK_BOOTTIME).
     pub boot_us: i64,
 }
 

@@ -1,4 +1,4 @@
-//! How far the clocks of two nodes are apart, from NTP's four times (RFC 5905, 8).
+//! Computes the offset between two nodes' clocks from NTP's four timestamps (RFC 5905, 8).
 //!
 //! The times are those of *raw* clocks, which nobody sets or slews (CLOCK_MONOTONIC_RAW); each
 //! node adds how far its wall clock is ahead of its raw one. So samples of minutes can be held

@@ -33,7 +33,7 @@ pub struct RolledBack {
 }
 
 impl RolledBack {
-    /// In words.
+    /// The explanation for the operator.
     #[must_use]
     pub fn text(&self) -> String {
         format!(

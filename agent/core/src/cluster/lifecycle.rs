@@ -13,11 +13,11 @@ pub struct Lifecycle {
     pub stage: Stage,
     /// The ordinal, once assigned.
     pub ordinal: Option<Ordinal>,
-    /// While leaving: the first heartbeat after client connections were blocked. What the others have seen of this node
-    /// is complete when they have seen it.
+    /// The first heartbeat after a leaving node has blocked its clients. A member that has seen it has all the node's
+    /// writes.
     #[serde(default)]
     pub leave_after: Option<u64>,
-    /// While leaving: don't wait for members that can't be reached.
+    /// Whether the leaving node ignores unreachable members.
     #[serde(default)]
     pub leave_by_force: bool,
     /// The reason for this node's quarantine, if any.

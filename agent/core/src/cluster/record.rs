@@ -212,7 +212,7 @@ pub struct NodeRecord {
     pub copied_percent: Option<u32>,
     /// Is the gate open, so that applications can write?
     pub gate_open: bool,
-    /// For whom a slot exists on this node.
+    /// The members that have a slot on this node.
     pub slots_for: BTreeSet<NodeId>,
     /// The inbound edges, by provider.
     pub edges: BTreeMap<NodeId, EdgeReport>,

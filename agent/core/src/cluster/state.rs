@@ -63,7 +63,7 @@ impl NodeState {
 /// One permitted transition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Transition {
-    /// From this state
+    /// The state before the transition.
     pub from: NodeState,
     /// to this one,
     pub to: NodeState,

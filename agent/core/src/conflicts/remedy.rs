@@ -1,4 +1,4 @@
-//! Why a stream stays stopped at a transaction, and who can end that.
+//! Explains why a stream stays stopped at a transaction, and who can end that.
 //!
 //! The server module continues past every row that fails by its own fault (`agent/module/src/apply/retry.rs`). This is about the rest.
 

@@ -24,16 +24,16 @@ pub struct ConflictCounts {
     pub untrusted_clock: u64,
 }
 
-/// In the status.
+/// The status report's section on conflicts.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ConflictsReport {
     /// Are conflicts recorded?
     pub reading: bool,
     /// If not, why; ends in the next step.
     pub off: Option<String>,
-    /// In the last hour.
+    /// The conflicts in the last hour.
     pub hour: ConflictCounts,
-    /// In the last day.
+    /// The conflicts in the last day.
     pub day: ConflictCounts,
     /// How many conflicts the agent has counted since it started.
     #[serde(default)]
@@ -99,7 +99,7 @@ pub struct Suggestion {
 }
 
 impl Suggestion {
-    /// With its condition, which only the application's author can judge.
+    /// The suggestion, with its condition, which only the application's author can judge.
     #[must_use]
     pub fn text(&self) -> String {
         if self.is_counter {

@@ -16,7 +16,7 @@ pub const SILENT_MAX: Duration = Duration::from_secs(240);
 /// Why a stream doesn't continue past a transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StuckReason {
-    /// In words.
+    /// The explanation for the operator.
     pub why: String,
     /// The end of the edge that has to be resynchronised.
     pub diverged: Option<Diverged>,
@@ -44,7 +44,7 @@ pub struct StuckEdge {
 /// Only statements have a lock timeout; rows wait without one.
 const LOCK_TIMEOUT: &str = "55P03";
 
-/// In the detail of an error it precedes the statement of a schema change (`pgaa.fail_change()`).
+/// The marker that `pgaa.fail_change()` puts before the failed statement in an error's detail.
 const STATEMENT: &str = "Statement: ";
 
 /// The agent takes up to this long to notice and build a small index.
@@ -240,8 +240,8 @@ impl StuckEdges {
         self.edges.values().map(one).collect()
     }
 
-    /// The same for this node's record, by provider. The texts stay as they are from one attempt to
-    /// the next: else each would be news to all members.
+    /// The failures for this node's record, by provider. Their texts don't change between retries, because each change
+    /// is gossiped to all members.
     #[must_use]
     pub fn failures(
         &self,
@@ -353,7 +353,7 @@ fn finding_text(stuck: &StuckEdge, name: Option<&str>, held: Option<&str>, now: 
     text
 }
 
-/// By SQLSTATE: what to set right here, and the way past it.
+/// Chooses the remedy by the failure's SQLSTATE.
 fn remedy_command(stuck: &StuckEdge, own: &str, name: Option<&str>) -> String {
     if stuck.waits_for_lock() {
         return "end that transaction, or the agent terminates it after postgres.schema_wait_s"

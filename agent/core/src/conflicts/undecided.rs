@@ -64,7 +64,7 @@ impl UndecidedConflict {
         }
     }
 
-    /// The same for this node's record.
+    /// The conflict as a failure in this node's record.
     #[must_use]
     pub fn failure(&self, provider: &str) -> ApplyFailure {
         ApplyFailure {

@@ -16,7 +16,7 @@ use crate::status::StatusReport;
 use crate::wal_guard::format_size;
 use std::time::Duration;
 
-/// From this many conflicts in a day a table needs one writer.
+/// The number of conflicts a day from which a table needs one writer.
 const CONFLICTS_MAX: u64 = 10;
 
 /// Certificates are renewed long before, so one with fewer days left is not being renewed.
@@ -178,7 +178,7 @@ impl MeshFacts<'_> {
         check
     }
 
-    /// The same for a check that rests on what only a ready node observes.
+    /// Starts a check that depends on facts that only a ready node observes.
     fn start_observed_check(&self, name: &'static str) -> Check {
         let (mut check, state) = (self.start_check(name), self.report.node.state);
         if state != NodeState::Ready {

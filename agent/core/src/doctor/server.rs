@@ -36,7 +36,7 @@ pub struct ServerFacts {
     /// The memory limit of all autovacuum workers together.
     pub autovacuum_bytes: u64,
     pub max_connections: u64,
-    /// By the mesh's slots, since their statistics were reset.
+    /// The bytes decoded by the mesh's slots, since their statistics were reset.
     pub decoded_bytes: u64,
     pub spilled_bytes: u64,
     pub spilled_transactions: u64,

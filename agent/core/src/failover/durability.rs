@@ -1,4 +1,4 @@
-//! How many nodes have a commit before it returns to the application.
+//! Decides how many nodes have a commit before it returns to the application.
 //!
 //! PostgreSQL waits for synchronous standbys, and the subscribers of a node count as such. This module
 //! decides who is waited for (`synchronous_standby_names`). A commit must never wait for nodes that don't
@@ -22,7 +22,7 @@ use std::time::Duration;
 pub struct DurabilityPolicy {
     /// How many nodes must have a commit, this one among them.
     pub copies: u16,
-    /// In how many sites they must be: 1 or 2.
+    /// The number of sites that the copies must span: 1 or 2.
     pub sites: u16,
     /// Do commits wait while too few nodes confirm?
     pub strict: bool,
@@ -129,7 +129,7 @@ pub fn reaches_other_site(subscribers: &Subscribers, confirming: &BTreeSet<NodeI
 pub struct SubscriberProgress {
     /// The end of the WAL.
     pub wal: Lsn,
-    /// Up to where each connected subscriber has confirmed it.
+    /// The position up to which each connected subscriber has confirmed it.
     pub confirmed: BTreeMap<NodeId, Lsn>,
 }
 
@@ -255,12 +255,12 @@ impl fmt::Display for Standbys {
     }
 }
 
-/// Up to where the commits of a lost member have arrived on another one.
+/// The last commits of a lost member that another member has received.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LastReceived {
     /// The member that has received most.
     pub by: NodeId,
-    /// Up to this position of the lost member's WAL.
+    /// The position in the lost member's WAL.
     pub position: Lsn,
     /// How far that WAL went, as the lost member said last.
     pub wal: Lsn,

@@ -34,7 +34,7 @@ pub struct HomePace {
 }
 
 impl HomePace {
-    /// For load balancers in the site of all nodes.
+    /// The pace for load balancers in the site of all nodes.
     pub const FAST: HomePace = HomePace {
         ping_period: Duration::from_millis(200),
         answer_age_max: Duration::from_millis(1000),

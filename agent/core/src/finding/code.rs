@@ -135,7 +135,7 @@ impl ReportedCode {
         self.0.parse().ok()
     }
 
-    /// Its name.
+    /// The code's name.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0

@@ -25,7 +25,7 @@ pub enum Health {
 pub struct WaitingOn {
     /// A stable word for programs: "peers", "promise", "postgres", "slot", "clock".
     pub kind: String,
-    /// In words, ending in the next step where there is one.
+    /// The explanation, which ends with the next step if there is one.
     pub text: String,
 }
 
@@ -47,11 +47,11 @@ pub struct Finding {
     pub severity: Health,
     /// The finding's stable code.
     pub code: ReportedCode,
-    /// In words.
+    /// The description for the operator.
     pub text: String,
     /// The command that helps; never empty.
     pub command: String,
-    /// What the finding is about.
+    /// The nodes or the setting that the finding is about.
     #[serde(default, skip_serializing_if = "Subject::is_empty")]
     pub subject: Subject,
 }

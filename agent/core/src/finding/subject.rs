@@ -1,4 +1,4 @@
-//! What a finding is about, for code that must not depend on its text.
+//! The subject of a finding, for code that must not depend on its text.
 
 use super::ReportedCode;
 use serde::{Deserialize, Serialize};

@@ -23,7 +23,7 @@ pub struct StoredFounding {
     /// The highest ballot seen of each candidate; an older one is refused.
     #[serde(default)]
     pub seen: BTreeMap<NodeId, Ballot>,
-    /// To whom this node has promised itself.
+    /// This node's promise to a candidate.
     #[serde(default)]
     pub promise: Option<Promise>,
     /// The founding this node obeys; minted by itself when it is the founder.
@@ -34,9 +34,9 @@ pub struct StoredFounding {
 /// A promise that was given.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Promise {
-    /// To whom.
+    /// The candidate that holds the promise.
     pub candidate: NodeId,
-    /// For which candidacy.
+    /// The ballot of its candidacy.
     pub ballot: Ballot,
     /// The candidate's name.
     pub name: Name,
@@ -139,7 +139,8 @@ impl Founding {
         self.ancestors = ancestors;
     }
 
-    /// With `restore.target_time = "auto"`, that depends on the repository.
+    /// Sets whether the mesh is founded from a backup. With `restore.target_time = "auto"`, that depends on the
+    /// repository.
     pub fn set_restores(&mut self, restores: bool) {
         self.restores = restores;
     }

@@ -75,8 +75,8 @@ pub struct Hello {
     pub enrols: bool,
     /// Other nodes it knows, and where: how one seed is enough to find all.
     pub known: Vec<(NodeId, SocketAddr)>,
-    /// To whom it has promised itself, under which ballot: a candidate that has given that
-    /// ballot up, or has forgotten it in a crash, releases it when it reads this.
+    /// The sender's promise, with its ballot. A candidate that has abandoned that ballot, or lost it in a crash,
+    /// releases the promise.
     pub promised: Option<(NodeId, Ballot)>,
 }
 

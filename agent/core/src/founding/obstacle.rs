@@ -1,4 +1,4 @@
-//! Why a node doesn't found, one reason at a time, in words that end in the next step.
+//! The reasons why a node doesn't found a cluster, each with its next step.
 //!
 //! One list serves three readers: who has an obstacle is no candidate, gives no promise (for some
 //! of them), and tells its operator.
@@ -48,7 +48,7 @@ pub(super) enum FoundingObstacle {
     SameSystem([String; 2]),
     /// Two nodes hold rows.
     TwoWithData([String; 2]),
-    /// Not one of the addresses of the set is this node's.
+    /// None of the founding set's addresses is this node's.
     NotInSet(SocketAddr),
     /// Promised to another.
     Promised(String),
@@ -118,7 +118,7 @@ impl FoundingObstacle {
         WaitingOn::new(self.kind(), self.text())
     }
 
-    /// In words.
+    /// The explanation for the operator.
     pub(super) fn text(&self) -> String {
         match self {
             FoundingObstacle::Cluster {

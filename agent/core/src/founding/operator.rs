@@ -43,7 +43,7 @@ pub enum OnlyMeRefused {
          {candidate}`"
     )]
     Promised {
-        /// To whom.
+        /// The candidate that holds the promise.
         candidate: NodeId,
         /// The node's name.
         name: String,
@@ -63,7 +63,7 @@ pub enum Released {
 /// Why `bootstrap vote release` is refused.
 #[derive(Debug, Error, Clone, PartialEq, Eq)]
 pub enum ReleaseRefused {
-    /// Not promised to that node.
+    /// That node doesn't hold the promise.
     #[error("this node has not voted for {requested}{}", match held {
         Some(held) => format!(", but to {held}"),
         None => String::new(),

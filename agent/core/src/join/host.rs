@@ -61,7 +61,7 @@ pub struct JoinLeaseRequest {
     pub epoch: u64,
     /// The operation on the lease.
     pub kind: LeaseKind,
-    /// For how long.
+    /// The duration of the lease.
     pub ttl: Duration,
 }
 
@@ -399,8 +399,8 @@ pub trait JoinHost: Sync {
     fn block_applications(&self) -> impl Future<Output = JoinResult<()>> + Send;
     /// Writes a heartbeat; returns its number, and a position in the own WAL behind it.
     fn fence(&self) -> impl Future<Output = JoinResult<(u64, Lsn)>> + Send;
-    /// Up to where in the own WAL a member has everything on disk, as the slot that it reads here
-    /// says; nothing when that slot is lost.
+    /// The position in this node's WAL that a member has flushed, according to its slot here. `None` if the slot is
+    /// lost.
     fn confirmed(
         &self,
         member: &OtherMember,

@@ -25,7 +25,7 @@ pub struct Lease {
     pub epoch: u64,
     /// The holder, also after the lease has expired.
     pub holder: Option<NodeId>,
-    /// Until when, by this node's clock.
+    /// The expiry, by this node's clock.
     pub expires: Wall,
     /// The joiners whose slots are kept as a member's, although they have not been seen ready.
     #[serde(default)]

@@ -289,7 +289,7 @@ async fn resumable_source<H: JoinHost>(
     Ok(None)
 }
 
-/// From an empty node to one that has the structure. The schema doesn't change meanwhile.
+/// Copies the source's schema to the empty node. The schema doesn't change meanwhile.
 async fn copy_structure<H: JoinHost>(
     host: &H,
     held: &HeldLeases,
@@ -347,9 +347,8 @@ async fn copy_rows_and_streams<H: JoinHost>(
     Ok(())
 }
 
-/// After an interruption: is everything still there that the hand-over rests on? A member whose
-/// lease ran out has dropped its slot, and one that became ready meanwhile never had one: then
-/// the join starts over.
+/// Checks after an interruption that the hand-over is still valid. A member whose lease ran out has dropped its slot,
+/// and one that became ready meanwhile never had one: then the join starts over.
 async fn confirm_hand_over<H: JoinHost>(
     host: &H,
     held: &HeldLeases,

@@ -21,7 +21,7 @@ pub const UNSENT: &str = ".unsent";
 /// The polling interval.
 const POLL_PERIOD: Duration = Duration::from_millis(100);
 
-/// From a ready node to one that has nothing to lose. Returns when it is a joiner.
+/// Takes a ready node to a state in which emptying it loses nothing. Returns when it is a joiner.
 pub(super) async fn prepare_resync<H: JoinHost>(
     host: &H,
     held: &HeldLeases,

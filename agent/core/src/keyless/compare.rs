@@ -22,7 +22,7 @@ const RECOUNTS: u32 = 8;
 pub struct CountedRows {
     /// The rows of the node that has most.
     pub rows: u64,
-    /// By hash, how often each node has a row that differs.
+    /// Each node's count of every differing row, by the row's hash.
     pub different: BTreeMap<u64, Vec<u64>>,
     /// Rows whose counts differed in another way each time.
     pub undecided: Vec<u64>,

@@ -26,7 +26,7 @@ pub struct BucketQuery {
     pub parents: Vec<u64>,
     /// The low bits that their numbers lack.
     pub parent_shift: u32,
-    /// The same for the resulting buckets.
+    /// The shift of the resulting buckets.
     pub shift: u32,
 }
 

@@ -87,7 +87,7 @@ pub struct PostgresFacts {
     pub version_num: u32,
     /// pglogical's extension version; `None` when the extension isn't there.
     pub pglogical: Option<String>,
-    /// From `pg_control_system()`.
+    /// The identifier from `pg_control_system()`.
     pub system_identifier: u64,
     /// The epoch stored in `pgaa.local`, once minted.
     pub epoch: Option<DataEpoch>,
@@ -248,7 +248,7 @@ pub enum Route {
     Relayed(String),
     /// This node refuses them or can't apply them, and no stream waits for them.
     Refused,
-    /// Only those in its spool are still applied: it was removed, or is distrusted.
+    /// The provider was removed or is distrusted, so only the changes in its spool are still applied.
     Closed,
 }
 
@@ -259,7 +259,7 @@ pub struct ReceiverFacts {
     pub runs: bool,
     /// Does the worker read from the provider itself, for lack of a process?
     pub is_bypassed: bool,
-    /// For how long it has taken nothing from its connection; `None` without one.
+    /// The time since the receiver last read from its connection; `None` without one.
     pub silent_for: Option<Duration>,
     /// The subscription's position once the spool is applied.
     pub received: Lsn,
@@ -276,9 +276,9 @@ pub struct ReceiverFacts {
 pub struct AwaitedPosition {
     /// The pglogical node.
     pub author: String,
-    /// In its WAL.
+    /// The position in that node's WAL.
     pub position: Lsn,
-    /// For how long the worker has waited.
+    /// The time for which the worker has waited.
     pub time: Duration,
 }
 
@@ -295,7 +295,7 @@ pub struct OrderFacts {
     pub awaited: Option<AwaitedPosition>,
     /// Is its worker in a transaction, waiting or not?
     pub is_in_transaction: bool,
-    /// For how long its worker has run.
+    /// The time for which its worker has run.
     pub worker_age: Duration,
     /// The receiver and spool.
     pub receiver: ReceiverFacts,

@@ -110,7 +110,7 @@ pub enum Action {
     SetRoutes {
         /// The relayed routes, by subscription.
         routes: BTreeMap<String, Route>,
-        /// For people.
+        /// A description for the operator.
         summary: String,
     },
     /// Make a subscription reconnect now, not after pglogical's back-off.
@@ -122,7 +122,7 @@ pub enum Action {
         /// Why, for people.
         reason: &'static str,
     },
-    /// The same without interrupting its worker, which has a spool to apply.
+    /// Reconnect a receiver without interrupting its worker, which has a spool to apply.
     ReconnectReceiver {
         /// The provider.
         provider: NodeId,

@@ -24,7 +24,7 @@ const MEASURE_MAX: Duration = Duration::from_secs(10);
 /// one moment.
 const SOURCES_SLACK_US: u64 = 5_000;
 
-/// At most so many pairs are named when there is no majority.
+/// The maximum number of pairs that are named when there is no majority.
 const APART_NAMED_MAX: usize = 3;
 
 /// The clock problem that keeps a node from taking part.
@@ -37,7 +37,7 @@ pub enum ClockBlock {
 }
 
 impl ClockBlock {
-    /// In words.
+    /// The explanation for the operator.
     #[must_use]
     pub fn text(&self) -> &str {
         match self {

@@ -81,7 +81,7 @@ pub struct Inputs<'a> {
 /// The next actions, and the awaited conditions.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Plan {
-    /// In this order; removals first.
+    /// The actions in the order of execution; removals come first.
     pub actions: Vec<Action>,
     /// Most important first.
     pub waiting: Vec<WaitingOn>,

@@ -1,4 +1,4 @@
-//! Where this node stands, and when it may go on.
+//! Decides this node's state, and when it may advance.
 
 use super::clock::{self, ClockBlock};
 use super::resync::{Loss, assess_loss};

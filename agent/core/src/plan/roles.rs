@@ -1,4 +1,4 @@
-//! When this node publishes and applies roles, and what is reported of those that can't be applied.
+//! Plans the publishing and applying of roles, and reports those that can't be applied.
 //!
 //! Must not know what travels of a role, nor how: the functions of the schema `pgaa` do.
 

@@ -72,7 +72,7 @@ pub(super) fn spool_report(receiver: ReceiverFacts) -> SpoolReport {
     }
 }
 
-/// For an edge that is late although its changes arrive.
+/// The finding for an edge that is late although its changes arrive.
 pub(super) fn backlog_finding(name: &str, spool: SpoolReport) -> Finding {
     let waiting = match spool.bytes {
         0 => String::new(),

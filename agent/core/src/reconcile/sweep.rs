@@ -1,8 +1,8 @@
-//! How often the agent reads the whole schema although the server has announced no change.
+//! Decides how often the agent reads the whole schema although the server has announced no change.
 
 use std::time::Duration;
 
-/// Up to so many tables a sweep has its shortest period.
+/// The number of tables up to which a sweep has its shortest period.
 const TABLES_PER_PERIOD: usize = 200;
 
 /// Grows with the schema, so that the cost of sweeps doesn't.

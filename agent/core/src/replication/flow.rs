@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 /// `durability.max_lag_s` in a mesh that was founded with it.
 pub const DEFAULT_MAX_LAG_S: u16 = 3;
 
-/// From here on apply workers may drop notifications.
+/// The usage of the notification queue above which apply workers may drop notifications.
 const QUEUE_USAGE_MAX: f64 = 0.5;
 
 /// The server's flow control counters.
@@ -53,7 +53,7 @@ pub struct FlowReport {
 }
 
 impl FlowReport {
-    /// From two readings. `name_of` gives the member of a subscription.
+    /// Computes the report from two readings. `name_of` gives the member of a subscription.
     #[must_use]
     pub fn between(
         before: &FlowReading,

@@ -35,9 +35,9 @@ pub enum Supply {
 pub struct Wait {
     /// The node whose transactions are missing.
     pub author: NodeId,
-    /// Up to where.
+    /// The awaited position.
     pub position: Lsn,
-    /// For how long.
+    /// The time waited so far.
     pub time: Duration,
 }
 
@@ -50,7 +50,7 @@ pub struct Stream {
     pub wait: Option<Wait>,
     /// Is its worker in a transaction, without such a wait?
     pub is_applying: bool,
-    /// For how long no transaction of its provider has been applied, by whichever stream.
+    /// The time since any stream last applied a transaction of this provider.
     pub still_for: Duration,
 }
 

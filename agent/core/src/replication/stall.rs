@@ -1,4 +1,4 @@
-//! Why an edge is slow or has stopped, from what its two processes are doing.
+//! Diagnoses why an edge is slow or has stopped, from what its two processes are doing.
 //!
 //! Must not know how they are observed.
 
@@ -38,7 +38,7 @@ pub enum LockOwner {
 /// An apply worker, or a WAL sender.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct StreamProcess {
-    /// For how long it has waited for a lock, and whose that is.
+    /// The duration of its wait for a lock, and the lock's holder.
     pub blocked: Option<(Duration, LockOwner)>,
     /// The table that it waits for, or else one that it writes.
     pub table: Option<String>,

@@ -30,9 +30,9 @@ impl Catalog {
 pub struct TablePlan {
     /// Tables to put into the replication set now.
     pub add: Vec<String>,
-    /// For the report.
+    /// The status report's section on tables.
     pub report: TablesReport,
-    /// For the report.
+    /// The findings about tables.
     pub findings: Vec<Finding>,
 }
 
@@ -317,7 +317,7 @@ pub struct TableWaiting {
     pub differing: BTreeSet<String>,
     /// Names of the nodes that could not be asked.
     pub unknown: BTreeSet<String>,
-    /// In words.
+    /// The explanation for the operator.
     #[serde(rename = "because")]
     pub reason: String,
 }

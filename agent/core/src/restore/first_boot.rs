@@ -6,7 +6,7 @@ use crate::backup::meshes::Meshes;
 use crate::backup::repository::StanzaContents;
 use crate::time::{Mono, Wall};
 
-/// For an upload, and for clocks that differ.
+/// The allowance for an upload and for clock skew.
 const SLACK_S: i64 = 10;
 
 /// How often an owner without `archive_timeout` is assumed to archive.
@@ -30,9 +30,9 @@ pub struct RestoreSettings {
 pub enum FirstBoot {
     /// The repository has no backups.
     StartEmpty,
-    /// From the backups.
+    /// Restore the mesh from the backups.
     Restore {
-        /// To which moment.
+        /// The recovery target.
         target: Target,
         /// The mesh to restore; by default the only line of descent.
         mesh: Option<String>,

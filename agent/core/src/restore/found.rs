@@ -75,10 +75,10 @@ pub struct MeshRestoreState {
     pub stamp: String,
     /// The steps that are done.
     pub done: Vec<RestoreStep>,
-    /// To which moment, and from which stanza.
+    /// The recovery target and its stanza.
     #[serde(default)]
     pub past: Option<(Target, Option<String>)>,
-    /// From which mesh's backups.
+    /// The mesh whose backups are restored.
     #[serde(default)]
     pub mesh: Option<String>,
     /// The moment as it was typed. "20m ago" means the same moment when the command is repeated.

@@ -27,9 +27,9 @@ const WAL_ROOM_MIN_BYTES: u64 = 256 << 20;
 pub enum Target {
     /// As far as the archive goes.
     Latest,
-    /// To the last commit at or before this time, microseconds since 1970 UTC.
+    /// Recover to the last commit at or before this time, microseconds since 1970 UTC.
     Time(i64),
-    /// To the last commit that ends at or before this position.
+    /// Recover to the last commit that ends at or before this position.
     Lsn(Lsn),
 }
 

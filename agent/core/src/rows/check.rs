@@ -26,8 +26,8 @@ pub type RowValues = BTreeMap<String, Option<String>>;
 pub enum Content {
     /// The row's values.
     Values(RowValues),
-    /// They are too large to travel with others: whoever needs them asks this node for the version with
-    /// this token (see [`Version::token`]).
+    /// The values are too large for a batch. The repairing node fetches the version with this token (see
+    /// [`Version::token`]) from this node.
     At(NodeId, u32),
 }
 
@@ -108,8 +108,9 @@ pub struct Collision {
     pub winner: Key,
     /// When the losing version was committed, microseconds; 0 if nobody knows. It identifies the incident on all nodes.
     pub lost_us: i64,
-    /// With it the repair is for [`super::ANY_VERSION`] of the loser that keeps this version of the winner out. If that removes the
-    /// loser, the same transaction writes the winner, so that no application finds the value free.
+    /// The winner's version. If it is present, the repair applies to [`super::ANY_VERSION`] of the loser that blocks
+    /// it. If that removes the loser, the same transaction writes the winner, so that no application finds the value
+    /// free.
     pub replacement: Option<Winner>,
 }
 
@@ -176,7 +177,8 @@ pub trait Rows: Sync {
         table: &str,
         keys: &[Key],
     ) -> impl Future<Output = Result<(ReadTime, Vec<RowState>), ComparisonFailure>> + Send;
-    /// The same, but a node that has all these rows need not know its latest deletes. Reading those from its WAL is expensive.
+    /// Like [`Rows::read_states`], but a node that has all these rows may omit its latest deletes. Reading those from
+    /// its WAL is expensive.
     fn read_versions(
         &self,
         node: NodeId,
@@ -227,7 +229,7 @@ pub trait Rows: Sync {
 /// The result of a round for one table.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct CheckedTable {
-    /// The same on all nodes, or on none: nothing is open about them.
+    /// The rows that are equal on all nodes, or exist on none.
     pub equal: BTreeSet<Key>,
     /// The equal rows that another node has ordered repairs of.
     pub awaited: BTreeSet<Key>,

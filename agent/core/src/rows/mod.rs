@@ -64,7 +64,7 @@ pub struct Version {
     pub repaired: bool,
 }
 
-/// In place of a [`Version::token`]: whichever version the node has by then. No transaction has this ID, so an agent of an
+/// A [`Version::token`] that matches whichever version the node has. No transaction has this ID, so an agent of an
 /// earlier release finds no row.
 pub const ANY_VERSION: u32 = 0;
 
@@ -100,7 +100,7 @@ pub const STALE_CONFLICTING_ROW: &str =
 /// refused. A repair that was in transit for longer may bring back a row that was deleted meanwhile.
 pub const ORDER_MAX: Duration = Duration::from_secs(5);
 
-/// The same for a row that is too large to travel with others: the node that repairs it fetches its values first.
+/// The expiry of a repair whose row is too large for a batch. The repairing node has to fetch its values first.
 pub const LARGE_ORDER_MAX: Duration = Duration::from_secs(30);
 
 /// When nobody waits for a repair any more that was ordered: [`ORDER_MAX`], a lock that is waited
@@ -220,7 +220,7 @@ impl RowsView {
 pub enum Comparable {
     /// Yes.
     Now,
-    /// Only when it is there, replicated and the same on all nodes.
+    /// The table can be compared once it exists, is replicated and has the same definition on all nodes.
     Later,
     /// It is on no node any more, or it isn't replicated.
     Never,

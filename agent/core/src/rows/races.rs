@@ -64,7 +64,7 @@ impl MeshProgress {
 /// The decision about the WAL that was neither decoded nor skipped yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WalStep {
-    /// Its deletes may have raced with something.
+    /// The WAL must be decoded, because its deletes may have raced with other writes.
     Decode,
     /// Up to here, each delete has removed the same row version on all nodes.
     Skip(Lsn),

@@ -13,7 +13,7 @@ use std::fmt;
 /// The resolution of a row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RowResolution {
-    /// The same everywhere: nothing.
+    /// The row is equal on all nodes, and needs no repair.
     Equal,
     /// The version on the node at this index wins.
     Stays(usize, Reason),
@@ -47,7 +47,7 @@ pub enum Reason {
 }
 
 impl Reason {
-    /// For the list of repairs, and for status.
+    /// The reason's text in the list of repairs and in `status`.
     #[must_use]
     pub fn label(self) -> &'static str {
         match self {

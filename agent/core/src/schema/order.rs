@@ -47,11 +47,11 @@ impl SchemaProgress {
 pub enum ChangeOrder {
     /// It was run here already: a third node has passed it on.
     Repeated,
-    /// Its author knew all changes that are here.
+    /// The change's author knew all changes that this node has.
     Next,
     /// Changes of a later lease are here already.
     Late,
-    /// Its author didn't know a change of an earlier lease that is here.
+    /// The change's author didn't know a change that this node has from an earlier lease.
     Overtaking,
 }
 
@@ -76,7 +76,7 @@ impl ChangeOrder {
     }
 }
 
-/// For how long the schema of this node has differed from that of another one.
+/// The time for which the schema of this node has differed from that of another one.
 #[derive(Debug, Default)]
 pub struct SchemaDifference {
     /// The changes that both had run, and when the schemas were first found different with these.

@@ -55,7 +55,7 @@ pub struct BackupOwner {
     pub covered: bool,
     /// Does it answer?
     pub reachable: bool,
-    /// Up to when its WAL is in the repository, as it last said.
+    /// The time up to which its WAL is in the repository, as it last said.
     pub archived_until: Option<Wall>,
     /// The owner's problem; empty if there is none.
     pub problem: String,

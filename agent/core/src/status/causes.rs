@@ -32,7 +32,7 @@ const OUTAGES: [Code; 6] = [
     Code::NotReady,
 ];
 
-/// Only a wrong value of these stops replication.
+/// The settings whose wrong value stops replication.
 const VITAL: [&str; 6] = [
     "max_active_replication_origins",
     "max_replication_slots",
@@ -160,7 +160,7 @@ pub fn of_report(report: &StatusReport) -> Vec<Cause<'_>> {
     fold_findings(&report.findings, &report.answered_by.name)
 }
 
-/// The same for the findings of the node `me`.
+/// Groups the findings of the node `me` by cause, the worst first.
 #[must_use]
 pub fn fold_findings<'a>(findings: &'a [Finding], me: &str) -> Vec<Cause<'a>> {
     let scopes = findings.iter().map(|it| (it, Scope::of(it, me)));

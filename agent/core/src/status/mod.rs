@@ -251,7 +251,7 @@ impl Progress {
         self.bytes_done.saturating_mul(100) / total
     }
 
-    /// In one line: "copying public.orders, 45 %, 12 s left".
+    /// The progress as one line: "copying public.orders, 45 %, 12 s left".
     #[must_use]
     pub fn line(&self) -> String {
         let left = self.seconds_left();
@@ -409,7 +409,7 @@ pub struct FoundingReport {
     pub missing: Vec<String>,
     /// Since when founding is tried.
     pub since: Wall,
-    /// To whom this node has promised itself.
+    /// The candidate that holds this node's promise.
     pub promised_to: Option<NodeId>,
 }
 

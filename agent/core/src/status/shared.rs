@@ -76,7 +76,8 @@ pub fn additional_findings<'a>(
     news
 }
 
-/// The same as findings of this node. They have a code of their own, because scripts act locally on the others.
+/// Presents the other members' findings as findings of this node. They have a code of their own, because scripts act
+/// locally on the others.
 #[must_use]
 pub fn of_members(own: &[Finding], members: &[MemberReport]) -> Vec<Finding> {
     let has_stuck = own

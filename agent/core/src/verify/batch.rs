@@ -8,7 +8,7 @@ pub const KEYS_MAX: usize = 500;
 /// Bytes of the keys in one call at most, unless it is a single key: a request may have 4 MiB.
 const BYTES_MAX: usize = 512 * 1024;
 
-/// The same keys in the same order, in batches.
+/// Splits keys into batches, and keeps their order.
 #[must_use]
 pub fn split_into_batches(keys: &[Key]) -> Vec<&[Key]> {
     let (mut batches, mut begin, mut bytes) = (Vec::new(), 0, 0);

@@ -48,7 +48,7 @@ const PARTS: u64 = 20;
 /// Ranges that are narrowed side by side, so that they share round trips.
 const RANGES_AT_ONCE: usize = 24;
 
-/// The same for tables.
+/// The number of tables that are compared concurrently.
 pub const TABLES_AT_ONCE: usize = 24;
 
 /// How often a range is cut again before it is said to change too fast.
@@ -88,7 +88,7 @@ pub struct TableOutcome {
 /// The longest rest between two ranges.
 const REST_MAX: Duration = Duration::from_secs(5);
 
-/// By how much a rest is longer on a machine where somebody always waits for a processor.
+/// The factor by which pauses grow on a machine whose processors are saturated.
 const BUSY_RESTS: f64 = 19.0;
 
 /// How long to rest after a range that took so long: as long on a machine that has processors to

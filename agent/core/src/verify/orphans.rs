@@ -76,7 +76,7 @@ impl OrphansFound {
         self
     }
 
-    /// For the report, by so many nodes.
+    /// Builds the report for this number of nodes.
     #[must_use]
     pub fn to_report(&self, nodes: usize) -> Vec<OrphanRows> {
         let one = |((table, constraint, parent), held): (
@@ -118,7 +118,7 @@ pub struct OrphanRows {
 /// All rows that refer to nothing.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct OrphansReport {
-    /// By table and foreign key.
+    /// The orphans, by table and foreign key.
     pub found: Vec<OrphanRows>,
     /// Tables that were not searched, and why.
     pub left_out: Vec<String>,

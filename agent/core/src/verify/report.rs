@@ -13,7 +13,7 @@ pub enum RepairMode {
     /// The repairs are only reported.
     #[serde(alias = "Told")]
     DryRun,
-    /// They are repaired.
+    /// Differing rows are repaired.
     #[serde(alias = "Done")]
     On,
 }
@@ -23,7 +23,7 @@ pub enum RepairMode {
 pub struct ComparisonRequest {
     /// Tables by name, with or without the schema; all replicated ones when none is named.
     pub tables: Vec<String>,
-    /// Without rests between ranges.
+    /// Whether to skip the pauses between ranges.
     pub eager: bool,
     /// The treatment of rows that differ.
     #[serde(alias = "mending")]
@@ -39,7 +39,7 @@ pub struct ComparisonRequest {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum ComparisonUpdate {
-    /// So far.
+    /// The progress so far.
     Progress {
         /// The table that is being compared.
         table: String,
@@ -185,7 +185,7 @@ impl ComparisonReport {
 /// The maximum length of a reported definition, in characters.
 const EXCERPT_CHARS_MAX: usize = 500;
 
-/// So much of it before the place where definitions part.
+/// The length of the context that is shown before the first difference of two definitions.
 const BEFORE_PARTING: usize = 100;
 
 impl StructureReport {
@@ -296,7 +296,7 @@ impl TableReport {
     }
 }
 
-/// The same letter for the same row: A for the first node's, and so on.
+/// Labels equal versions of a row with the same letter: A for the first node's, and so on.
 fn version_letters(held: &super::HashesByNode) -> Vec<Option<char>> {
     let mut known = Vec::new();
     let mut letter = |hash: super::RowHash| {

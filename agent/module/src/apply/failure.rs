@@ -21,7 +21,7 @@ const CHANGE_BYTES_MAX: usize = 3500;
 
 const JSON_BYTES_MAX: usize = 5120;
 
-/// For so long after an error the worker expects another one.
+/// The time after an error during which the worker expects another one.
 const RECENT_US: u64 = 60_000_000;
 
 #[derive(Clone, Copy)]

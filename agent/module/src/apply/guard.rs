@@ -16,7 +16,8 @@ use std::mem::take;
 /// The changes and bytes of a batch.
 const BATCH_MAX: (usize, usize) = (250, 1 << 20);
 
-/// The same after a deferrable constraint has failed. It is checked after each batch, so that should be the whole transaction.
+/// The batch limit after a deferrable constraint has failed. It is checked after each batch, so that should be the
+/// whole transaction.
 const CHECKED_BATCH_MAX: (usize, usize) = (200_000, 64 << 20);
 
 /// A refused row keeps its old value, which may make another row collide. After so many rounds, rows are checked one by one.

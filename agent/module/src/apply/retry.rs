@@ -12,7 +12,7 @@ const RAISED_FAILURES_MAX: u32 = 3;
 /// The number of a transaction's deadlocks that are retried without a pause.
 const QUICK_RETRIES_MAX: u32 = 20;
 
-/// The same for faults: one for a row, one for a deferrable index, and one for a deferred trigger.
+/// The number of quick retries after faults: one for a row, one for a deferrable index, and one for a deferred trigger.
 const QUICK_FAULTS_MAX: u32 = 3;
 
 /// A schema change that waits for an index, or for earlier changes.
@@ -58,7 +58,7 @@ impl Failures {
         self.commit_faults >= 1
     }
 
-    /// The same for deferred triggers.
+    /// Whether deferred triggers fire early.
     pub fn fires_triggers_early(self) -> bool {
         self.commit_faults >= 2
     }

@@ -98,7 +98,7 @@ pub enum Lateness {
     #[default]
     Unknown,
     Ordinary,
-    /// Its author is the latest home.
+    /// The transaction's author is the latest home.
     OfHome,
     Late(LateCommit),
 }
@@ -122,7 +122,7 @@ pub fn with_current<T>(work: impl FnOnce(&mut ApplyTransaction) -> T) -> T {
     CURRENT.with_borrow_mut(work)
 }
 
-/// The same for callbacks, which may run during an error or while the process exits.
+/// Accesses the state from callbacks, which may run during an error or while the process exits.
 pub fn try_with<T>(work: impl FnOnce(&mut ApplyTransaction) -> Option<T>) -> Option<T> {
     CURRENT
         .try_with(|current| work(&mut *current.try_borrow_mut().ok()?))

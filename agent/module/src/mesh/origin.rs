@@ -11,7 +11,8 @@ thread_local! {
     static IS_GUARDED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// For a process of the mesh, once it is connected: callbacks run in reverse order, so this one precedes the abort.
+/// Installs the guard once a process of the mesh is connected. Callbacks run in reverse order, so this one precedes the
+/// abort.
 pub fn install_guard() {
     IS_GUARDED.set(true);
     // SAFETY: the callback takes no argument, and the library is never unloaded.

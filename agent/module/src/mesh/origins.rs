@@ -6,7 +6,7 @@ use crate::pg;
 use pgrx::{FromDatum, pg_sys};
 use std::cell::{Cell, RefCell};
 
-/// For how long the list answers that it lacks an origin, microseconds. Those of repairs and copies are never in it.
+/// The time for which a failed lookup is cached, in microseconds. The origins of repairs and copies are never listed.
 const MISS_US: u64 = 1_000_000;
 
 /// This node, which has the number 0, or the provider of a subscription.

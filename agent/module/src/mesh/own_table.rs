@@ -139,7 +139,7 @@ impl KeyedTable {
         }
     }
 
-    /// The same, locked. It can be changed even if the current command has written it.
+    /// Finds the row and locks it. It can be changed even if the current command has written it.
     pub fn lock(&self, key: i64) -> Option<Row<'_>> {
         loop {
             let row = self.find(key)?;

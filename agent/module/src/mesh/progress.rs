@@ -1,4 +1,4 @@
-//! How far each other node's transactions are visible here, in shared memory, and the wait for more.
+//! Tracks in shared memory how far each other node's transactions are visible here, and waits for more.
 //!
 //! PostgreSQL advances an origin before the commit is visible, and not at all for a transaction without rows.
 

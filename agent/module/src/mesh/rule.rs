@@ -13,7 +13,7 @@ pub struct Commit {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Age {
     Exact(Commit),
-    /// At this time or earlier.
+    /// The row was written at this time or earlier.
     NotAfter(i64),
     Unknown,
 }

@@ -1,4 +1,4 @@
-//! On whose behalf this process is running code.
+//! Tracks on whose behalf this process is running code.
 //!
 //! The scope is kept in unused bits of PostgreSQL's security context. So a rollback restores it together with the
 //! role, parallel workers inherit it, and SQL can't change it.
@@ -98,7 +98,7 @@ impl Identity {
         Identity { context, ..self }
     }
 
-    /// For an `ENABLE REPLICA` trigger, which the row's author has not run.
+    /// The identity for an `ENABLE REPLICA` trigger, which the row's author has not run.
     pub fn replica_only(self) -> Identity {
         let context = self.context | REPLICA_ONLY;
         Identity { context, ..self }
@@ -126,7 +126,7 @@ impl Identity {
         Identity { context, ..self }
     }
 
-    /// For a user's function: restricted, and subject to all policies.
+    /// The identity for a user's function: restricted, and subject to all policies.
     pub fn confined_to(mut self, role: pg_sys::Oid) -> Identity {
         self.context &= !(pg_sys::SECURITY_NOFORCE_RLS as c_int);
         self.restricted().with_role(role).within(Scope::Confined)

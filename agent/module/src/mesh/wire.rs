@@ -222,7 +222,7 @@ pub enum Running {
     /// Some of its changes follow, up to `Pause`.
     Resume(u32),
     Pause,
-    /// Its changes at these positions were rolled back to a savepoint.
+    /// The transaction's changes at these positions were rolled back to a savepoint.
     Undo(u32, Range<u64>),
     Abort(u32),
     /// Stands for all its changes, between its `BEGIN` and `COMMIT`.

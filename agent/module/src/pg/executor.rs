@@ -13,7 +13,7 @@ pub struct Executor<'a> {
     table: &'a Relation,
     state: *mut pg_sys::EState,
     target: *mut pg_sys::ResultRelInfo,
-    /// For the old and the new row.
+    /// The tuple slots for the old and the new row.
     slots: [*mut TupleTableSlot; 2],
 }
 

@@ -223,7 +223,7 @@ impl OpenRelation {
         (!relation.is_null()).then(|| OpenRelation::new(relation, lock))
     }
 
-    /// For reading, unless that would wait for a lock.
+    /// Opens a relation for reading, unless that would wait for a lock.
     pub fn if_unlocked(oid: Oid) -> Option<OpenRelation> {
         // SAFETY: any OID can be locked.
         let is_locked =

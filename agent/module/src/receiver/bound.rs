@@ -1,4 +1,4 @@
-//! How large a spool may get.
+//! Computes how large a spool may get.
 
 use crate::mesh::spool::SEGMENT_BYTES;
 use crate::mesh::streams::SPOOLS;

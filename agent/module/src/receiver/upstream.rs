@@ -15,7 +15,7 @@ use std::ffi::CString;
 /// As pglogical's `connect_timeout`.
 const CONNECT_MAX_US: u64 = 30_000_000;
 
-/// After so many bytes it is the worker's turn, and commits are confirmed.
+/// The number of bytes after which the worker gets its turn, and commits are confirmed.
 const READ_BYTES_MAX: usize = 256 << 10;
 
 /// The longest time without a reply.
@@ -25,7 +25,7 @@ const SILENCE_MAX_US: u64 = 2_000_000;
 const SHUTDOWN_MAX_US: u64 = 2_000_000;
 
 enum Phase {
-    /// With the event that libpq waits for, and the command that follows.
+    /// The connection is being made, with the event that libpq waits for, and the command that follows.
     Connecting(u32, CString),
     Starting,
     Streaming,

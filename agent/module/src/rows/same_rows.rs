@@ -20,7 +20,7 @@ pub struct Reference {
     pub root: Oid,
     /// The tables that store its rows.
     pub leaves: Vec<Oid>,
-    /// In the order of the key.
+    /// The columns, in the order of the key.
     pub columns: Vec<i16>,
     /// Is it that table's own key?
     pub is_own_key: bool,

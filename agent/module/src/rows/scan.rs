@@ -47,7 +47,7 @@ impl Access {
         })
     }
 
-    /// By the table's key. `None` if it has none, or a value is missing.
+    /// Finds rows by the table's key. `None` if it has none, or a value is missing.
     pub fn by_key(table: &Table, values: &Values<'_>) -> Option<Access> {
         let attempt =
             || super::shape::key_index(table.relation).map(|index| Access::by_index(index, values));

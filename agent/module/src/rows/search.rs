@@ -23,7 +23,7 @@ const HASHED_MAX: usize = 4_000_000;
 /// A transaction's searches in one table.
 #[derive(Default)]
 pub struct History {
-    /// By slow searches since the rows were hashed.
+    /// The time spent on slow searches since the rows were hashed.
     spent: Duration,
     /// The columns that were hashed.
     columns: Vec<i16>,

@@ -14,7 +14,7 @@ use crate::pg::{self, Call, Row, RowTrigger};
 use pgrx::{pg_guard, pg_sys};
 use std::ffi::{CStr, CString};
 
-/// With these every session prints values that any other reads back exactly.
+/// The settings with which every session prints values that any other reads back exactly.
 const OUTPUT: [(&CStr, &CStr); 6] = [
     (c"datestyle", c"ISO"),
     (c"intervalstyle", c"postgres"),

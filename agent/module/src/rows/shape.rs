@@ -18,7 +18,7 @@ pub struct Shape {
     pub quoted: Vec<u8>,
     /// The index that identifies rows.
     pub index: Vec<u8>,
-    /// Without the dropped ones.
+    /// The columns, without the dropped ones.
     pub columns: Vec<Column>,
     /// The places of that index's columns among these.
     pub key: Vec<usize>,

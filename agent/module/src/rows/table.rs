@@ -13,7 +13,7 @@ use std::rc::Rc;
 /// An open table with its stored columns.
 pub struct Table<'t> {
     pub relation: &'t Relation,
-    /// Without the dropped ones.
+    /// The columns, without the dropped ones.
     columns: Rc<[Column]>,
 }
 
@@ -66,7 +66,7 @@ impl<'t> Table<'t> {
         self.relation.oid()
     }
 
-    /// Without the virtual ones.
+    /// The columns, without the virtual ones.
     pub fn columns(&self) -> impl Iterator<Item = &Column> {
         self.columns
             .iter()
@@ -78,7 +78,7 @@ impl<'t> Table<'t> {
         column.is_generated && !shape::key_numbers(self.relation).contains(&column.number)
     }
 
-    /// Without the derived ones.
+    /// The columns, without the derived ones.
     pub fn base_columns(&self) -> impl Iterator<Item = &Column> {
         self.columns().filter(|column| !self.is_derived(column))
     }

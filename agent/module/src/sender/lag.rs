@@ -40,13 +40,14 @@ pub struct Limit {
 /// A sender's estimate of its subscriber's progress.
 #[derive(Default)]
 pub struct Follower {
-    /// From the last one that it has confirmed.
+    /// The samples, starting with the last one that the follower has confirmed.
     samples: VecDeque<Sample>,
     confirmed: u64,
     stalls_at: f64,
     /// When the current measurement began, and the work that was applied then.
     window: (f64, f64),
-    /// Only measured while it is behind: otherwise that would be the writers' rate.
+    /// The rate at which the follower applies. It is measured only while the follower lags, or it would be the writers'
+    /// rate.
     apply_rate: Option<f64>,
     /// The backlog that an outage has left. Only more than that slows writers.
     excused: f64,

@@ -100,7 +100,7 @@ unsafe extern "C-unwind" fn on_commit(
     }
 }
 
-/// At the end of the transaction, which may have created the sequence.
+/// Sends the remaining positions at the end of the transaction, which may have created the sequence.
 ///
 /// # Safety
 ///

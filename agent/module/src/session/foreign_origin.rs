@@ -20,7 +20,8 @@ const IS_FOREIGN: &CStr = c"pgaa.foreign_origin";
 /// `DoNotReplicateId`
 const NOT_REPLICATED: u16 = u16::MAX;
 
-/// For how long an origin counts as foreign before it is looked up again, microseconds. The mesh never frees one of its own.
+/// The time for which an origin counts as foreign before it is looked up again, microseconds. The mesh never frees one
+/// of its own.
 const FOREIGN_FOR_US: u64 = 1_000_000;
 
 const WRAPPED: [RmgrIds::Type; 4] = [

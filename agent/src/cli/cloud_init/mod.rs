@@ -85,7 +85,8 @@ pub fn render_user_data(arguments: &RenderArgs) -> Result<Exit, CommandFailure> 
     Ok(Exit::Ok)
 }
 
-/// The same configuration with another role. A witness gets neither PostgreSQL, nor the owner's password, nor the backups' secrets.
+/// Derives a witness's configuration. A witness gets neither PostgreSQL, nor the owner's password, nor the backups'
+/// secrets.
 fn of_witness(arguments: &RenderArgs, token: &str) -> Result<String, CommandFailure> {
     let arguments = RenderArgs {
         owner_password_file: None,

@@ -70,7 +70,7 @@ fn warn_of_risks(report: &StatusReport, node: NodeId) -> Result<(), CommandFailu
     Ok(())
 }
 
-/// With `all`, also the servers that need no restart.
+/// Restarts the servers that need it, or with `all` every server.
 pub async fn restart_cluster(global: &Global, all: bool) -> Result<Exit, CommandFailure> {
     let (first, members) = (fetch_report(global).await?, fetch_states(global).await?);
     let is_server = |it: &&MemberConfig| {

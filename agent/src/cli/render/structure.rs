@@ -1,4 +1,4 @@
-//! How the structures of the nodes' databases differ.
+//! Prints how the structures of the nodes' databases differ.
 
 use super::{Align, Page, Table, Tint};
 use pgaa_core::verify::{DifferentObject, StructureReport};

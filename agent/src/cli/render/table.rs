@@ -2,7 +2,7 @@
 
 use super::page::{Page, Tint, sanitize_text};
 
-/// On which side of its column a cell stands.
+/// The alignment of a cell in its column.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Align {
     /// Text.

@@ -109,9 +109,9 @@ pub fn run_abandon(global: &Global, yes: bool) -> Result<Exit, CommandFailure> {
 /// How `backup recover-rows` writes rows.
 #[derive(Clone, Copy)]
 struct Recovery {
-    /// Also rows that were changed.
+    /// Whether changed rows are reset too.
     changed: bool,
-    /// Without a question.
+    /// Whether to skip the confirmation.
     yes: bool,
 }
 

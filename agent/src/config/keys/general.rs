@@ -8,7 +8,7 @@ const RESOLUTIONS: &[&str] = &["last_update_wins", "apply_remote", "keep_local",
 /// Above this the full mesh of N x (N - 1) edges costs more than anything it replicates.
 const NODES_MAX: i64 = 48;
 
-/// In the order of the sample file.
+/// The keys, in the order of the sample file.
 pub(super) const KEYS: &[ConfigKey] = &[
     define_key(
         "cluster.name",

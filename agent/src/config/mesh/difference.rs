@@ -5,13 +5,13 @@ use crate::config::sources::Merged;
 use pgaa_core::cluster::mesh_config::MeshConfig;
 use std::collections::BTreeSet;
 
-/// For the administrator. Where the mesh has no value, that of `files` counts.
+/// Describes a change for the administrator. Where the mesh has no value, that of `files` counts.
 #[must_use]
 pub fn describe_difference(before: &MeshConfig, after: &MeshConfig, files: &Merged) -> Vec<String> {
     difference_lines([before, after], files, |_, value| value)
 }
 
-/// For events, which every member of the group `pgaa` can read.
+/// Describes a change for events, which every member of the group `pgaa` can read.
 #[must_use]
 pub fn public_difference(before: &MeshConfig, after: &MeshConfig, files: &Merged) -> Vec<String> {
     difference_lines([before, after], files, public_value)

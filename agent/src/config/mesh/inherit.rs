@@ -50,7 +50,7 @@ pub fn inherit_settings(stored: &MeshConfig, machine: &Loaded) -> (MeshConfig, V
     (config, changes)
 }
 
-/// With one of these the agent would not start.
+/// Drops the settings with which the agent would not start.
 fn drop_invalid(config: &mut MeshConfig, machine: &Loaded) -> Vec<String> {
     if machine.with_mesh(config).is_ok() {
         return Vec::new();

@@ -20,7 +20,7 @@ pub struct BackupSettings {
     pub port: Option<u16>,
     /// Where the secret that belongs to the repository is read from; the first that exists counts.
     pub key_files: Vec<PathBuf>,
-    /// The same for the pass phrase that encrypts it.
+    /// The files that may hold the repository's passphrase.
     pub cipher_files: Vec<PathBuf>,
     /// Was `backup.cipher_file` set? Then it has to be there.
     pub cipher_required: bool,
@@ -117,7 +117,7 @@ impl Repository {
         }
     }
 
-    /// For people: "s3 shop-backups at s3.example.com". No secrets.
+    /// Describes the repository for people: "s3 shop-backups at s3.example.com". No secrets.
     #[must_use]
     pub fn describe(&self) -> String {
         let at = |endpoint: &str| match endpoint {

@@ -37,7 +37,7 @@ use uuid::Uuid;
 /// short enough not to matter when it leaks.
 const TOKEN_TTL: Duration = Duration::from_secs(24 * 3600);
 
-/// For how long a join token can be valid.
+/// The allowed lifetimes of a join token.
 const TTL_RANGE: RangeInclusive<Duration> =
     Duration::from_secs(60)..=Duration::from_secs(365 * 24 * 3600);
 
@@ -258,7 +258,7 @@ fn token_list(node: &DaemonContext) -> anyhow::Result<ActOutcome> {
     Ok(ActOutcome::done(text).with_json(document))
 }
 
-/// For people: the id, for how long it is valid, and for whom.
+/// Describes a token: its ID, its lifetime, and whom it admits.
 fn token_line(token: &TokenListing, now: Wall) -> String {
     let until = match (&token.refused, token.expires_at) {
         (Some(why), _) => why.to_string(),

@@ -28,7 +28,7 @@ const POLL_PERIOD: Duration = Duration::from_secs(15);
 /// The interval at which `archive_command` is set again.
 const REPEAT: Duration = Duration::from_secs(30);
 
-/// By how much the moment up to which can be restored may be behind on disk, milliseconds.
+/// The maximum lag of the stored restorable time, in milliseconds.
 const KEEP_UNTIL_MS: i64 = 10_000;
 
 /// How long a command that hangs may take to end itself.
@@ -148,7 +148,7 @@ impl BackupKeeper {
         }
     }
 
-    /// Up to when what was archived leads, while this node archives.
+    /// The latest restorable time, while this node archives.
     pub(super) fn archived_until(&self) -> Option<Wall> {
         let since = self.held.archiving.since?;
         let until = self.until.max(self.held.archiving.until);
@@ -269,8 +269,7 @@ impl BackupKeeper {
         at.is_some_and(|at| now.mono.since(at) < REPEAT)
     }
 
-    /// Up to when this node's WAL is in the repository, where backups of it are, from an earlier
-    /// time of owning them.
+    /// The latest restorable time from an earlier period in which this node owned the backups.
     fn archived_before(&self, own: &Stanza) -> Option<Wall> {
         let contents = self
             .contents

@@ -1,5 +1,4 @@
-//! When which job may be tried next, and why the last one failed. It must not know what a job
-//! does.
+//! Tracks each backup job's next retry and last error. It must not know what a job does.
 
 use super::job::BackupJob;
 use pgaa_core::backup::BackupKind;

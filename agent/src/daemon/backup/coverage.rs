@@ -18,7 +18,7 @@ use std::time::Duration;
 /// The interval between two writes of the coverage. A busy server archives several segments a second.
 const STORE_PAUSE: Duration = Duration::from_secs(2);
 
-/// After a write that has failed.
+/// The delay before a failed write is retried.
 const STORE_RETRY: Duration = Duration::from_secs(20);
 
 impl BackupKeeper {

@@ -117,7 +117,7 @@ async fn manage_backups(node: Arc<BackupContext>, tool: PgBackRest) {
 }
 
 impl BackupKeeper {
-    /// Until the next turn; what was begun goes on meanwhile.
+    /// Waits for the next turn. Running jobs continue meanwhile.
     async fn await_next_step(&mut self) {
         let node = Arc::clone(&self.node);
         let Some(doing) = &mut self.doing else {

@@ -21,10 +21,10 @@ use std::time::{Duration, SystemTime};
 /// The interval of the check whether a verification is due, or another process has run one.
 const POLL_EVERY: Duration = Duration::from_secs(5);
 
-/// After so long one is made again at the earliest, whatever the schedule says, or how it went.
+/// The minimum interval between two test restores, whatever the schedule or the result.
 const PROVE_AGAIN: Duration = Duration::from_secs(600);
 
-/// After so long a repository is asked again that had nothing to prove, or didn't answer.
+/// The delay before a repository is asked again that was empty or didn't answer.
 const REQUEST_RETRY: Duration = Duration::from_secs(30);
 
 /// Keeps at it for as long as the task lives.

@@ -10,7 +10,7 @@ const PERIOD: Duration = Duration::from_secs(2);
 
 const REMEDY: &str = "give [backup] and its secrets to all nodes with pgaa-agent config set; or: pgaa-agent config set backup.repository=off";
 
-/// For as long as the agent runs.
+/// Runs until the agent stops.
 pub(super) async fn run(node: &BackupContext) {
     if node.settings.backup.is_off_on_purpose {
         return std::future::pending().await;

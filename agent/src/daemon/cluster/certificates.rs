@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Before a reload of the certificates that has failed is retried.
+/// The delay before a reload of the certificates that has failed is retried.
 const RELOAD_DELAY: Duration = Duration::from_secs(1);
 
 /// The interval at which the certificate and the CA are checked.

@@ -27,7 +27,7 @@ const PERIOD: Duration = Duration::from_secs(5);
 /// Pushes are bundled: a change that follows another within this time goes with it.
 const BUNDLE: Duration = Duration::from_millis(5);
 
-/// Before a member that failed is asked again.
+/// The delay before a member that failed is asked again.
 const RETRY: Duration = Duration::from_millis(100);
 
 /// How often a member that fails is asked again before the next period.

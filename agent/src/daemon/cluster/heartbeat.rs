@@ -19,7 +19,7 @@ const BEAT_FORMING: Duration = Duration::from_millis(50);
 
 const COMPACTION: Job = Job::every("compacting the heartbeat table", Duration::from_secs(30));
 
-/// For as long as the agent runs.
+/// Runs until the agent stops.
 pub async fn compact_table(node: Arc<AgentState>) {
     let work = || async { Ok(node.postgres.replication.compact_heartbeats().await?) };
     COMPACTION.repeat(&node, work).await;

@@ -24,11 +24,12 @@ const PERIOD: Duration = Duration::from_millis(250);
 /// The interval between two readings of a repository that is empty, or in use.
 const REPOSITORY_PERIOD: Duration = Duration::from_secs(3);
 
-/// After a failure, doubled each time. A corrected key or a late package is picked up without a restart.
+/// The first delay after a failure; it doubles each time. A corrected key or a late package is picked up without a
+/// restart.
 const RETRY_MIN: Duration = Duration::from_secs(5);
 const RETRY_MAX: Duration = Duration::from_secs(60);
 
-/// For as long as the agent runs.
+/// Runs until the agent stops.
 pub async fn run(node: Arc<ClusterContext>) {
     let mut retry = RETRY_MIN;
     let mut reported = String::new();

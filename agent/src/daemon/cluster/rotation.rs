@@ -17,8 +17,7 @@ use std::time::Duration;
 /// The interval at which the keys' age is checked.
 const PERIOD: Duration = Duration::from_secs(30);
 
-/// For so long it waits until all members are ready, answer, and run the same version. One that is away then gets the
-/// keys later.
+/// The maximum wait for all members to be ready, reachable and on one version. An absent member gets the keys later.
 const PATIENCE: Duration = Duration::from_secs(7 * 86_400);
 
 /// Runs until the task is dropped.

@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// After a failure that may pass.
+/// The delay before a transient failure is retried.
 const RETRY: Duration = Duration::from_secs(10);
 
 /// How long each member before this one may take to restart its agent.

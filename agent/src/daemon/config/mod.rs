@@ -32,7 +32,7 @@ const PERIOD: Duration = Duration::from_secs(1);
 /// The code with which a member refuses for a reason that the operator has to correct.
 const REFUSED: &str = "refused";
 
-/// For as long as the agent runs.
+/// Runs until the agent stops.
 pub async fn run(node: Arc<ConfigContext>, hangup: Arc<Notify>) {
     let (mut follower, mut watcher) =
         (apply::Follower::default(), restart::StartWatcher::default());

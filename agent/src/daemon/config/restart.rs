@@ -21,16 +21,16 @@ const POLL: Duration = Duration::from_millis(100);
 /// A server that has no lock file for so long after systemd has started it has failed.
 const START_MAX: Duration = Duration::from_secs(10);
 
-/// The same where nothing shows whether it was started: a container's supervisor backs off first.
+/// The timeout if nothing shows whether the server was started. A container's supervisor backs off first.
 const ABSENCE_MAX: Duration = Duration::from_secs(60);
 
-/// For the checkpoint, and the start. The command line waits a little longer.
+/// The timeout for the checkpoint, and the start. The command line waits a little longer.
 const RESTART_MAX: Duration = Duration::from_secs(540);
 
-/// Until systemd begins to stop the server. A request that has had no effect by then is repeated.
+/// The maximum wait until systemd begins to stop the server. A request that has had no effect by then is repeated.
 const STOP_MAX: Duration = Duration::from_secs(10);
 
-/// Until the loop has observed the new server.
+/// The maximum wait until the loop has observed the new server.
 const OBSERVED_MAX: Duration = Duration::from_secs(15);
 
 /// `node restart`, and each step of `cluster restart`. It goes on if the caller hangs up.

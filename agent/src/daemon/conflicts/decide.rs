@@ -19,7 +19,7 @@ use std::time::Duration;
 /// The polling interval. New conflicts are checked as soon as they are found.
 const PAUSE: Duration = Duration::from_secs(10);
 
-/// For as long as the agent runs.
+/// Runs until the agent stops.
 pub async fn run(node: Arc<ConflictsContext>) {
     let (mut is_cleared, mut reported) = (false, None);
     loop {

@@ -26,7 +26,7 @@ const HISTORY: Job = Job::every(
 /// The interval between two expiries of the history that succeed.
 const HISTORY_PAUSE: Duration = Duration::from_secs(600);
 
-/// For as long as the agent runs.
+/// Runs until the agent stops.
 pub async fn run(node: Arc<ConflictsContext>) {
     let history = || async {
         let expired = expire_history(&node).await?;

@@ -34,7 +34,7 @@ use tokio::time::sleep;
 /// The interval between two turns, unless the node is idle. Rows that have collided wait for the next.
 const PERIOD: Duration = Duration::from_millis(500);
 
-/// After a turn has failed.
+/// The delay after a turn has failed.
 const AFTER_FAILURE: Duration = Duration::from_secs(2);
 
 /// The intervals at which the counts are refreshed, while they change and while they only age.
@@ -44,7 +44,7 @@ const FRESH: Duration = Duration::from_secs(60);
 /// A period that ended more milliseconds ago was marked while it lasted, by some run of the agent.
 const MARK_MS: i64 = 3_600_000;
 
-/// For as long as the agent runs.
+/// Runs until the agent stops.
 pub async fn run(node: Arc<ConflictsContext>) {
     let mut reader = ConflictReader {
         node: Arc::clone(&node),

@@ -19,7 +19,7 @@ struct Handled {
     has_event: bool,
 }
 
-/// For as long as the agent runs.
+/// Runs until the agent stops.
 pub async fn run(node: Arc<ConflictsContext>) {
     let mut watched = node.conflicts.watch_stuck();
     let mut streams: BTreeMap<u32, Handled> = BTreeMap::new();

@@ -12,7 +12,7 @@ const RETRY: Duration = Duration::from_secs(1);
 /// A shorter refusal is a restart, or a burst of connections.
 const REFUSAL_MIN: Duration = Duration::from_secs(8);
 
-/// For as long as the agent runs.
+/// Runs until the agent stops.
 pub async fn run(node: Arc<FailoverContext>) {
     let mut since = None;
     loop {

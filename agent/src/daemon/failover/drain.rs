@@ -20,10 +20,11 @@ use tokio::time::{sleep, timeout};
 /// A load balancer asks every few seconds. Where none has asked for this long, nobody is waited for.
 const PROBED_WITHIN: Duration = Duration::from_secs(60);
 
-/// Until a load balancer has asked the new home: the packaged example asks a node that said no four times a second.
+/// The time until a load balancer has asked the new home: the packaged example asks a node that said no four times a
+/// second.
 const HOME_SEEN: Duration = Duration::from_millis(300);
 
-/// Until a load balancer has checked this node again: the packaged examples do so twice a second.
+/// The time until a load balancer has checked this node again: the packaged examples do so twice a second.
 const REFUSAL_SEEN: Duration = Duration::from_millis(700);
 
 /// The packaged PgBouncer closes a connection after a second, and checks the idle ones three times a second.

@@ -36,8 +36,8 @@ const TICK: Duration = Duration::from_millis(100);
 /// How long a commit may hold up replication: longer than an answer takes from another continent.
 const IN_THE_WAY_MAX: Duration = Duration::from_millis(500);
 
-/// Before settings that had no effect are written again: the probe before a start of the server may have written
-/// older ones at the same moment.
+/// The delay before settings that had no effect are written again: the probe before a start of the server may have
+/// written older ones at the same moment.
 const REWRITE: Duration = Duration::from_secs(60);
 
 /// How long the server may take to read its settings.
@@ -46,7 +46,7 @@ const RELOAD_MAX: Duration = Duration::from_secs(2);
 /// How long there must be too few copies before that is an event: members come and go while a mesh forms.
 const SHORT_MIN: Duration = Duration::from_secs(1);
 
-/// For as long as the agent runs.
+/// Runs until the agent stops.
 pub async fn run(node: Arc<FailoverContext>) {
     let policy = node.settings.policy.durability;
     let mut keeper = DurabilityKeeper::new(node, policy);

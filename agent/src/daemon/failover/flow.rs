@@ -9,7 +9,7 @@ use std::time::Duration;
 
 const JOB: Job = Job::polling("controlling the flow of writes", Duration::from_secs(1));
 
-/// For as long as the agent runs.
+/// Runs until the agent stops.
 pub async fn run(node: Arc<FailoverContext>) {
     let (mut runner, mut before) = (JOB.runner(&node), FlowReading::default());
     loop {

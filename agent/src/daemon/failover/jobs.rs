@@ -15,10 +15,10 @@ const JOB: Job = Job::every(
 /// The interval between two checks whether the server has a scheduler.
 const PERIOD_WITHOUT: Duration = Duration::from_secs(4);
 
-/// For how long jobs go on if this agent stops. With `[writes]` they follow the lease instead.
+/// The time for which jobs go on if this agent stops. With `[writes]` they follow the lease instead.
 const ALLOWED_FOR: Duration = Duration::from_secs(4);
 
-/// For as long as the agent runs.
+/// Runs until the agent stops.
 pub async fn run(node: Arc<FailoverContext>) {
     let length = if node.settings.writes.has_lease() {
         Duration::ZERO

@@ -1,4 +1,4 @@
-//! Where applications write, and whom their commits wait for.
+//! Controls where applications write, and whom their commits wait for.
 
 pub mod admission;
 pub mod drain;

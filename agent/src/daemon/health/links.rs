@@ -32,7 +32,7 @@ struct Target {
     slot: Option<String>,
 }
 
-/// For as long as the agent runs.
+/// Runs until the agent stops.
 pub async fn run(node: Arc<HealthContext>) {
     let mut reports = node.watch_status();
     while reports.changed().await.is_ok() {

@@ -31,7 +31,7 @@ struct Candidate<'a> {
     round_trip: Duration,
 }
 
-/// For as long as the agent runs.
+/// Runs until the agent stops.
 pub async fn run(node: Arc<HealthContext>) {
     let mut reports = node.watch_status();
     while reports.changed().await.is_ok() {

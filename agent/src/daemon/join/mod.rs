@@ -26,7 +26,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// The pause between two attempts to resynchronise.
 const RESYNC_PAUSE: Duration = Duration::from_secs(20);
 
-/// The same after a failed trial of the source's structure, which has disconnected the clients.
+/// The pause after a failed trial of the source's schema, which has disconnected the clients.
 const PAUSE_AFTER_TRIAL: Duration = Duration::from_secs(600);
 
 /// Says that the plan wants this node to join.

@@ -84,7 +84,7 @@ pub(super) async fn begin_new_epoch(node: &JoinContext) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Up to where a member has this node's WAL on disk, if its slot here is still whole.
+/// The position up to which a member has this node's WAL on disk, if its slot here is still whole.
 pub(super) async fn confirmed_position(
     node: &JoinContext,
     member: (NodeId, DataEpoch),

@@ -158,7 +158,7 @@ impl Reconciler {
         }
     }
 
-    /// At rest all that is periodic turns together.
+    /// Waits for the next run. An idle agent wakes all its periodic jobs together.
     async fn await_next_run(&self, pause: Duration) {
         if pause == IDLE_INTERVAL {
             self.node.clocks.pulse(IDLE_INTERVAL).await;

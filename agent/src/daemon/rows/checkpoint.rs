@@ -1,5 +1,5 @@
-//! How far comparisons have come, kept on disk, so that one that was broken off goes on where it
-//! was: an operator's (`verify.json`), and those of this node's own accord (`wholes.json`).
+//! Stores the progress of comparisons, so that an interrupted one resumes: an operator's (`verify.json`), and automatic
+//! ones (`wholes.json`).
 //!
 //! Must not compare anything. What can't be kept is compared again, and that is all.
 

@@ -25,9 +25,9 @@ const REPORT_PERIOD: Duration = Duration::from_millis(200);
 pub enum Overflow<'a> {
     /// The comparison ends.
     Stop,
-    /// They are repaired at once, and counted.
+    /// The rows are repaired at once, and counted.
     Repair(&'a AtomicUsize),
-    /// They are queued, in the place of this table.
+    /// The rows are queued in place of their table.
     Queue(&'a QueuedRow),
 }
 

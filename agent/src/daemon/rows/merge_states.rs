@@ -9,7 +9,7 @@ use std::time::Duration;
 
 const JOB: Job = Job::every("expiring the states of merged rows", Duration::from_secs(5));
 
-/// For as long as the agent runs.
+/// Runs until the agent stops.
 pub async fn run(node: Arc<RowsContext>) {
     JOB.repeat_with_pauses(&node, || expire_states(&node)).await;
 }

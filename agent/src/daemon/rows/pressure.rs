@@ -1,5 +1,5 @@
-//! How much of the time somebody on this machine waits for a processor, by the kernel's pressure
-//! stall information (Documentation/accounting/psi.rst).
+//! Reads the share of time in which tasks wait for a processor, from the kernel's pressure stall information
+//! (Documentation/accounting/psi.rst).
 
 use std::fs;
 

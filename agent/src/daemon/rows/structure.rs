@@ -37,7 +37,7 @@ pub async fn build_report(participants: &Participants<'_>, tables: &[String]) ->
     StructureReport::compared(outcome, |node| participants.name(node))
 }
 
-/// The same for an operator: a difference is an event.
+/// Compares the schemas for an operator, and records a difference as an event.
 pub async fn compare_for_operator(
     participants: &Participants<'_>,
     tables: &[String],

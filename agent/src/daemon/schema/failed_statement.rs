@@ -60,7 +60,7 @@ pub fn resync_source(node: &AgentState) -> Option<NodeId> {
         .then_some(author)
 }
 
-/// Before this node is emptied, when the source has received all its changes.
+/// Saves the discarded changes before this node is emptied, when the source has received all its changes.
 pub async fn keep_discarded(node: &SchemaContext) -> Result<()> {
     let Some(author) = resync_source(node) else {
         return Ok(());

@@ -74,7 +74,7 @@ fn report_problems(node: &SchemaContext, problems: Vec<String>) {
     }
 }
 
-/// For events and `status`.
+/// The description for events and `status`.
 pub(super) fn in_words(problem: &str) -> String {
     format!("a statement of another node can't run here: {problem}")
 }

@@ -28,7 +28,7 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 
-/// Before the next attempt after an error.
+/// The delay before the next attempt after an error.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// The interval at which waiting sessions get the reason.

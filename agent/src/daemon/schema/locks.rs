@@ -14,7 +14,7 @@ use tokio::time::sleep;
 /// The interval between two checks while a change waits for a lock.
 const PERIOD: Duration = Duration::from_millis(500);
 
-/// For as long as the agent runs.
+/// Runs until the agent stops.
 pub async fn run(node: Arc<SchemaContext>) {
     let mut stuck = node.conflicts.watch_stuck();
     let waits = |edges: &StuckEdges| edges.iter().any(|(_, edge)| edge.waits_for_lock());

@@ -21,7 +21,7 @@ pub struct Backups {
     pub tool: Option<PgBackRest>,
     /// This node's backup announcement.
     pub word: watch::Sender<BackupAnnouncement>,
-    /// For the report.
+    /// The state that the report shows.
     shown: Mutex<BackupStatus>,
     /// The operator's pending requests.
     requests: Mutex<BackupRequests>,
@@ -81,7 +81,7 @@ impl Backups {
         self.changed.notified()
     }
 
-    /// For the status; `None` when backups are off.
+    /// The status report's section on backups; `None` if they are off.
     #[must_use]
     pub fn report(&self) -> Option<BackupReport> {
         self.shown().report.clone()

@@ -1,4 +1,4 @@
-//! Where applications write, and whom commits wait for.
+//! The shared state that tells where applications write, and whom commits wait for.
 
 use super::last_answers::LastAnswers;
 use crate::telemetry::Balancers;

@@ -1,4 +1,4 @@
-//! How this node founds a cluster or enrols in one.
+//! The state of founding a cluster or enrolling in one.
 
 use crate::peer::{PairingClient, PairingError, Refusal};
 use parking_lot::{Mutex, MutexGuard};
@@ -20,7 +20,7 @@ const REFUSAL_FRESH: Duration = Duration::from_secs(30);
 /// How the restore of a new machine goes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RestoreProgress {
-    /// Its present step.
+    /// The restore is at this step.
     Running(String),
     /// Another mesh may still be running.
     Waiting(String),

@@ -15,7 +15,7 @@ pub struct HomeLeaseState {
     floor_path: PathBuf,
     voter: Mutex<Voter>,
     vote: watch::Sender<Vote>,
-    /// With the time at which its home last changed.
+    /// The lease's view, with the time at which its home last changed.
     view: watch::Sender<(HomeLeaseView, Mono)>,
     readiness: Mutex<Readiness>,
     /// Members whose last answer was that they have another `[writes]`. Their servers take writes without their agents.

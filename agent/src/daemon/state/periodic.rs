@@ -38,7 +38,7 @@ impl Job {
         }
     }
 
-    /// The same, at the pace of [`AgentState::next_poll`].
+    /// A job that runs at the pace of [`AgentState::next_poll`].
     #[must_use]
     pub const fn polling(name: &'static str, period: Duration) -> Job {
         Job {
@@ -72,7 +72,7 @@ impl Job {
         }
     }
 
-    /// The same for a job that returns how long nothing is due after its period.
+    /// Repeats a job that returns an additional pause after its period.
     pub async fn repeat_with_pauses<F: Future<Output = anyhow::Result<Duration>>>(
         self,
         node: &AgentState,
@@ -88,7 +88,7 @@ impl Job {
         }
     }
 
-    /// For a job with state: alternate [`Runner::await_due`] and [`Runner::finish`].
+    /// Creates a runner for a job with state: alternate [`Runner::await_due`] and [`Runner::finish`].
     pub fn runner(self, node: &AgentState) -> Runner<'_> {
         Runner {
             job: self,
@@ -145,7 +145,7 @@ impl Runner<'_> {
     }
 }
 
-/// By the names of the jobs.
+/// The failing jobs, by name.
 #[derive(Default)]
 pub struct FailingJobs(Mutex<BTreeMap<&'static str, Finding>>);
 
@@ -170,7 +170,7 @@ impl FailingJobs {
         failing.insert(job.name, finding);
     }
 
-    /// For `status`.
+    /// The findings for `status`.
     pub fn findings(&self) -> Vec<Finding> {
         self.0.lock().values().cloned().collect()
     }

@@ -47,7 +47,7 @@ struct StoredVote {
     voter: Voter,
 }
 
-/// The same on disk.
+/// The stored form of the votes.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct VoteFile {
     cluster: Option<ClusterId>,

@@ -33,7 +33,7 @@ pub struct ServerState {
 }
 
 impl ServerState {
-    /// For a node that has no server.
+    /// The state for a node that has no server.
     #[must_use]
     pub fn of_witness() -> ServerState {
         let summary = LocalFacts {

@@ -40,7 +40,7 @@ pub(in crate::peer) fn decode_keys_answer(reply: wire::KeysReply) -> Decoded<Key
     })
 }
 
-/// The same for the wire.
+/// Encodes an answer about keys.
 pub(in crate::peer) fn encode_keys_answer(answer: &KeysAnswer) -> wire::KeysReply {
     wire::KeysReply {
         certificate_der: answer.certificate_der.clone(),

@@ -76,7 +76,7 @@ pub(in crate::peer) fn decode_claim(request: wire::VouchRequest) -> Decoded<Opti
     claim.transpose()
 }
 
-/// The same for the wire.
+/// Encodes a claim.
 pub(in crate::peer) fn encode_claim(claim: Option<ProcessClaim>) -> wire::VouchRequest {
     let claim = claim.map(|claim| wire::Claim {
         run: claim.run,

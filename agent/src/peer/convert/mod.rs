@@ -154,7 +154,7 @@ fn decode_text(field: &'static str, text: String, bytes_max: usize) -> Decoded<S
     Ok(text)
 }
 
-/// The same for the wire: cut, with control characters made spaces.
+/// Encodes a text: truncates it, and replaces control characters with spaces.
 fn encode_text(text: &str, bytes_max: usize) -> String {
     let mut taken = String::new();
     for c in text.chars() {

@@ -22,7 +22,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 use thiserror::Error;
 
-/// For a whole pairing, from dialling to the answer.
+/// The timeout for a whole pairing, from dialling to the answer.
 const PAIRING_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A pairing came to nothing. Nothing was changed by it.

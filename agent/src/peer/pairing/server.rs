@@ -253,7 +253,7 @@ impl Pairing {
     }
 }
 
-/// For which node a question speaks. The host decides which senders of a decree are allowed.
+/// The node that a request claims to come from. The host decides which senders of a decree are allowed.
 fn claimed_sender(request: &PairingQuestion) -> Option<NodeId> {
     match request {
         PairingQuestion::Founding(Question::ReleasePromise { candidate, .. }) => Some(*candidate),

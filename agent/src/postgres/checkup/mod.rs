@@ -10,8 +10,8 @@ use serde::de::DeserializeOwned;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 
-/// For a server that isn't ours. A pooler or an older version may refuse the pinned settings, so these are local to one
-/// transaction.
+/// The settings for a server that isn't ours. A pooler or an older version may refuse the pinned settings, so these are
+/// local to one transaction.
 const READ_ONLY: &str = "BEGIN READ ONLY; SET LOCAL search_path = pg_catalog, pg_temp; SET LOCAL statement_timeout = '60s'";
 
 /// The facts for `doctor`.

@@ -123,8 +123,7 @@ pub fn local_dsn(
     ])
 }
 
-/// The same server in a session that has settings of its own: of a keyword that occurs twice libpq
-/// takes the last.
+/// Appends session settings to a connection string. If a keyword occurs twice, libpq takes the last.
 pub(in crate::postgres) fn with_settings(conninfo: &str, own: &[(&str, &str)]) -> String {
     let mut text = conninfo.to_owned();
     push_pair(&mut text, "options", &pinned::connection_options(own));

@@ -1,5 +1,4 @@
-//! How a server behaves in the sessions that the agent opens, whatever its databases and roles are
-//! set to.
+//! Pins the settings of the agent's sessions, whatever their databases and roles are set to.
 //!
 //! An ordinary role that owns a database sets its defaults by ALTER DATABASE ... SET: a search path
 //! with operators of its own, for example, which the agent would run as a superuser. Options of the
@@ -65,16 +64,15 @@ const PINNED: &[(&str, &str)] = &[
 /// The server module runs users' functions as their table's owner.
 const AGENT_SESSION: (&str, &str) = ("pgaa.agent_session", "on");
 
-/// For everything that commits in the agent's name: applications may have to wait until other nodes have a commit
-/// (`durability.copies`), and those may be waiting for the agent.
+/// The setting for everything that commits in the agent's name: applications may have to wait until other nodes have a
+/// commit (`durability.copies`), and those may be waiting for the agent.
 pub const WAITS_FOR_NOBODY: (&str, &str) = ("synchronous_commit", "local");
 
 /// Users' views and foreign tables can't be read.
 const RELATIONS_ARE_TABLES: (&str, &str) =
     ("restrict_nonsystem_relation_kind", "view,foreign-table");
 
-/// For sessions that must read views: pglogical's own queries do, and materialized views that are
-/// restored.
+/// The setting for sessions that must read views: pglogical's own queries do, and materialized views that are restored.
 pub const VIEWS_TOO: (&str, &str) = ("restrict_nonsystem_relation_kind", "");
 
 /// The word `options` of a connection: all that is pinned, then `own`, which counts where both name
@@ -85,8 +83,8 @@ pub fn connection_options(own: &[(&str, &str)]) -> String {
     as_options(PINNED.iter().chain(own))
 }
 
-/// The same for pglogical's connections, which call no function of users. It stores these strings, and an
-/// upgrade that changes them restarts every stream.
+/// The options of pglogical's connections, which call no function of users. It stores these strings, and an upgrade
+/// that changes them restarts every stream.
 #[must_use]
 pub fn stream_options() -> String {
     let pinned = PINNED.iter().filter(|setting| **setting != AGENT_SESSION);

@@ -116,7 +116,7 @@ impl Session {
         Session::open_with(address, database, purpose, purpose.options()).await
     }
 
-    /// The same with other [`super::pinned::connection_options`] than those of its purpose.
+    /// Opens a session with other [`super::pinned::connection_options`] than those of its purpose.
     pub(in crate::postgres) async fn open_with(
         address: &ServerAddress,
         database: &str,

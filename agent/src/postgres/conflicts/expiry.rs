@@ -22,7 +22,7 @@ pub struct Expiry {
     pub repairs: bool,
     /// Decided incidents? Their table is replicated.
     pub incidents: bool,
-    /// Only count.
+    /// Whether to count without deleting.
     pub dry_run: bool,
 }
 

@@ -42,7 +42,7 @@ pub struct ConflictFilter {
 pub struct ConflictSummary {
     /// How many.
     pub counts: ConflictCounts,
-    /// By "table", "key" and "pair", the most first.
+    /// The most frequent conflicts by "table", "key" and "pair".
     pub hot: Vec<(String, HotSpot)>,
     /// Single ones, newest first.
     pub single: Vec<ShownConflict>,

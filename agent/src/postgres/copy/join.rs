@@ -80,7 +80,7 @@ impl Copier {
         Ok(())
     }
 
-    /// From where on a slot is complete, when it is there and still holds that.
+    /// The position from which a slot is complete, if it exists and still retains that WAL.
     pub async fn find_slot(&self, name: &str) -> Result<Option<Lsn>, SqlError> {
         if self.replication.is_recreated(name).await {
             return Ok(None);
@@ -133,7 +133,7 @@ impl Copier {
         Ok(positions)
     }
 
-    /// The same for the origins of all subscriptions, now.
+    /// The current positions of all subscriptions' origins.
     pub async fn applied_origins(&self) -> Result<BTreeMap<String, Lsn>, SqlError> {
         let sql = sql!("applied_origins");
         let rows = self.pool.pooled(Purpose::Change).rows(&sql, &[]).await?;
@@ -236,8 +236,8 @@ impl Copier {
         }
     }
 
-    /// From one forwarding stream to direct ones, in one transaction: every stream in `starts`
-    /// goes on where it says, `through` stops forwarding and relays those in `relayed`, and all others are enabled.
+    /// Switches from one forwarding stream to direct ones, in one transaction: every stream in `starts` goes on where
+    /// it says, `through` stops forwarding and relays those in `relayed`, and all others are enabled.
     pub async fn hand_over(
         &self,
         through: &str,

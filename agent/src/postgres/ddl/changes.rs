@@ -20,7 +20,7 @@ pub struct PastChange {
     pub node: NodeId,
     /// The number among the changes of that node.
     pub number: i64,
-    /// By which role.
+    /// The role that made the change.
     pub author: String,
     /// The statement's text.
     pub statement: String,

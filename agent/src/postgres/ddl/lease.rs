@@ -1,4 +1,4 @@
-//! How the agent tells transactions whether this node has the schema lease, and learns who needs it.
+//! Tells transactions whether this node has the schema lease, and learns who needs it.
 //!
 //! Must not know how the lease is got: `daemon::schema` does.
 

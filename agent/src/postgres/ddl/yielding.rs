@@ -7,7 +7,7 @@ use crate::postgres::client::session::{Params, Session, scalar, sql};
 use std::pin::pin;
 use std::time::Duration;
 
-/// For so long others may wait for the statement's locks.
+/// The maximum time that others wait for the statement's locks.
 const YIELD_AFTER: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, PartialEq, Eq)]

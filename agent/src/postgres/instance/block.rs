@@ -38,7 +38,7 @@ pub enum BlockError {
 
 /// Where one block is, in bytes.
 struct BlockSpan {
-    /// With its marks.
+    /// The span including its markers.
     whole: Range<usize>,
     /// The span between the markers.
     inner: Range<usize>,

@@ -151,7 +151,7 @@ impl Instance {
         self.end_sessions(false).await
     }
 
-    /// The same, but for those in a transaction. Returns how many there were.
+    /// Ends the applications' sessions that are not in a transaction. Returns how many there were.
     pub async fn end_idle_sessions(&self) -> Result<u64, SqlError> {
         self.end_sessions(true).await
     }

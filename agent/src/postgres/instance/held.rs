@@ -149,7 +149,7 @@ pub fn close_attempt(settings: &Settings) -> Result<(), DurableError> {
 
 /// The changes to revert after a failed start.
 pub struct Reversal<'a> {
-    /// Only changes of these parameters.
+    /// The parameters whose changes are reverted.
     pub concerns: &'a dyn Fn(&str) -> bool,
     /// Lines in the operator's files too? They stay there as comments.
     pub edits_files: bool,

@@ -1,4 +1,4 @@
-//! How the files of a cluster are laid out.
+//! The layout of a cluster's files.
 //!
 //! Where they lie is configuration's business (`config`): this only names the two kinds.
 

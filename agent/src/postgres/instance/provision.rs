@@ -31,7 +31,7 @@ use thiserror::Error;
 
 /// Our file, below the configuration directory. Debian's clusters include `conf.d`.
 pub const OUR_FILE: &str = "conf.d/90-pgaa.conf";
-/// In the state directory while a cluster is being made.
+/// A file that exists in the state directory while a cluster is being made.
 const INTENT: &str = "creating-cluster";
 
 /// PostgreSQL can't be made ready.
@@ -290,7 +290,7 @@ pub fn needed_now(settings: &Settings) -> Result<RequiredSettings, ProvisionErro
     needed_with(settings, &held::usable_parameters(settings)?)
 }
 
-/// The same with these `[parameters]`.
+/// The required settings, given these `[parameters]`.
 pub fn needed_with(
     settings: &Settings,
     parameters: &Parameters,

@@ -450,7 +450,7 @@ impl Server {
         self.describe(4)
     }
 
-    /// The same with the context of each, such as "postmaster".
+    /// Lists the parameters with the context of each, such as "postmaster".
     pub fn contexts(&self) -> Result<BTreeMap<String, String>, ServerError> {
         self.describe(1)
     }

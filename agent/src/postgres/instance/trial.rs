@@ -172,7 +172,7 @@ impl<'a> Trial<'a> {
         }
     }
 
-    /// In one line, without the stand-in's name.
+    /// The server's messages in one line, without the stand-in's name.
     fn messages(&self, printed: &str, is_wanted: impl Fn(&str) -> bool) -> String {
         let own = self.directory.path().to_string_lossy();
         let location = format!(" in file \"{own}/trial.conf\"");

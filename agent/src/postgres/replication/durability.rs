@@ -17,7 +17,7 @@ pub struct CommitWaits {
     pub wal: Lsn,
     /// `synchronous_standby_names`, as it is in force.
     pub standbys: String,
-    /// Up to where each connected subscriber has confirmed the WAL, by the name of its subscription.
+    /// The position up to which each connected subscriber has confirmed the WAL, by the name of its subscription.
     pub confirmed: BTreeMap<String, Lsn>,
     /// Commits that wait while replication or the agent waits for their locks.
     pub blocking_commits: Vec<WaitingCommit>,

@@ -36,7 +36,7 @@ const HOLES_MAX: usize = 64;
 /// A slot on this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Slot {
-    /// From where on it is complete.
+    /// The position from which the slot is complete.
     pub position: Lsn,
     /// Was it there before?
     pub existed: bool,

@@ -13,10 +13,10 @@ use pgaa_core::ids::{DataEpoch, NodeId};
 /// then it is sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Flush {
-    /// With the next round of the WAL writer, 200 ms later at most. A heartbeat that a crash
-    /// swallows is followed by the next one, and idle nodes don't write to their disks for it.
+    /// Flushed with the next round of the WAL writer, 200 ms later at most. A heartbeat that a crash swallows is
+    /// followed by the next one, and idle nodes don't write to their disks for it.
     Later,
-    /// Before the answer: somebody waits for its arrival.
+    /// Flushed before the answer: somebody waits for its arrival.
     Now,
 }
 

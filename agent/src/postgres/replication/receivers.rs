@@ -55,7 +55,7 @@ impl ReceiverRow {
     }
 }
 
-/// By subscription; empty with an older server module.
+/// Reads the receivers, by subscription; empty with an older server module.
 pub(in crate::postgres) async fn read_receivers(
     session: &Session,
     refreshes: bool,

@@ -9,7 +9,7 @@ use pgaa_core::verify::{Key, Orphans, Range};
 use std::collections::BTreeSet;
 use tokio_postgres::Row;
 
-/// For messages.
+/// The operation's name in error messages.
 const WHAT: &str = "looking for what rows refer to";
 
 /// Reads the result of a foreign key's query.

@@ -223,7 +223,7 @@ impl Rows {
         failed.map_or(Ok(()), |(_, error)| Err(error))
     }
 
-    /// The same for each of several. Returns those that have failed.
+    /// Applies a remedy to several incidents. Returns those that have failed.
     pub async fn remedy_incidents(
         &self,
         ids: &[i64],

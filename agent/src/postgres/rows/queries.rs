@@ -66,7 +66,7 @@ pub(in crate::postgres) async fn table_queries(
     })
 }
 
-/// The same; `None` for a table that is not replicated here, or has no primary key.
+/// A table's queries; `None` if it is not replicated here, or has no primary key.
 pub(in crate::postgres) async fn queries_if_any(
     session: &Session,
     table: &str,

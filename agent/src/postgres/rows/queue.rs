@@ -85,7 +85,7 @@ pub(in crate::postgres) async fn enqueue_keys(
     enqueue_json(session, &as_json(keys)?).await
 }
 
-/// The same for a list that is JSON already.
+/// Queues a list of keys that is JSON already.
 pub(in crate::postgres) async fn enqueue_json(
     session: &Session,
     named: &str,

@@ -298,7 +298,8 @@ impl Repairs {
         outcome
     }
 
-    /// The same in one statement. For a table with a deferrable constraint the caller rolls back unless it is done.
+    /// Repairs a row in one statement. For a table with a deferrable constraint the caller rolls back unless it is
+    /// done.
     async fn write(&self, repair: &Repair, until_us: i64) -> Result<RepairOutcome, SqlError> {
         let seen = repair.seen.map(|seen| number_parameter(seen.into()));
         let statement = match (&repair.right, &seen, &self.update) {
@@ -357,9 +358,9 @@ impl Repairs {
         })
     }
 
-    /// The same where the server doesn't check a deferrable constraint, because its check is a trigger that
-    /// doesn't fire here. What others insert later waits for this transaction. What they have inserted and not
-    /// committed yet isn't seen here: it is compared when it arrives on the other nodes.
+    /// Repairs a row and checks its deferrable constraints, whose triggers don't fire here. What others insert later
+    /// waits for this transaction. What they have inserted and not committed yet isn't seen here: it is compared when
+    /// it arrives on the other nodes.
     async fn repair_checked(
         &self,
         statement: &Statement,

@@ -31,7 +31,7 @@ pub(super) struct LostRowQueries {
     fetch: String,
     insert: String,
     update: Option<String>,
-    /// For a table without a key.
+    /// The query for a table without a key.
     pub(super) hashes: Option<String>,
 }
 

@@ -17,7 +17,7 @@ macro_rules! files {
     };
 }
 
-/// In the order of installation: a function in the language SQL follows those that it calls.
+/// The files, in the order of installation: a function in the language SQL follows those that it calls.
 const FILES: &[Sql] = files![
     "heartbeat/stamp_arrival",
     "order/streams",

@@ -157,7 +157,7 @@ impl Source {
         self.exported(&format!("\"{slot}\"")).await
     }
 
-    /// The same with a slot that goes with the snapshot.
+    /// Exports a snapshot with a temporary slot.
     pub async fn export_temporary(&self, slot: &str) -> Result<Snapshot, SourceError> {
         self.exported(&format!("\"{slot}\" TEMPORARY")).await
     }
@@ -353,7 +353,7 @@ fn unexpected_answer<T: AsRef<str>>(found: &[T]) -> SourceError {
     }
 }
 
-/// From a line like `0/1A2B3C8|"COMMIT 744"`.
+/// Parses a line like `0/1A2B3C8|"COMMIT 744"`.
 fn exported_line(line: &str) -> Option<(Lsn, String)> {
     let (at, json) = line.split_once('|')?;
     Some((at.parse().ok()?, serde_json::from_str(json).ok()?))

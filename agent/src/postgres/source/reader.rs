@@ -26,7 +26,7 @@ pub struct SourceTable {
 /// The table's state since the snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TableSinceSnapshot {
-    /// Its rows can be read.
+    /// The table's rows can be read.
     Readable,
     /// The stream will drop it here too.
     Dropped,

@@ -1,4 +1,4 @@
-//! Where a restore of the mesh keeps the old and the new directories, and the renames between them.
+//! The old and new directories of a restore of the mesh, and the renames between them.
 //!
 //! Each function can be repeated after a crash. None deletes a database or an identity.
 
@@ -108,7 +108,7 @@ impl RestorePaths {
         rename_once(&restored, &self.data)
     }
 
-    /// On a cluster whose settings lie in its data directory they stay this node's own.
+    /// Keeps this node's configuration files if they are in the data directory.
     fn keep_settings(&self, restored: &Path) -> anyhow::Result<()> {
         for name in SETTINGS {
             let (own, theirs) = (self.old_data().join(name), restored.join(name));
@@ -126,7 +126,8 @@ impl RestorePaths {
         Ok(())
     }
 
-    /// They go beside the data directory. Their former places still hold the old database's files, if they exist at all.
+    /// Moves the tablespaces beside the data directory. Their former places still hold the old database's files, if
+    /// they exist at all.
     fn move_tablespaces(&self, restored: &Path) -> anyhow::Result<()> {
         let from = self.restored().join("tablespaces");
         let to = sibling_path(&self.data, &format!("tablespaces-{}", self.stamp));

@@ -85,7 +85,7 @@ pub struct Roster {
     pub lineage: Vec<LineageId>,
     /// The newest record of each living member that has a database.
     pub records: BTreeMap<NodeId, NodeRecord>,
-    /// The same of witnesses, which only vote.
+    /// The records of the witnesses, which only vote.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub witnesses: BTreeMap<NodeId, NodeRecord>,
     /// The removed nodes.

@@ -17,7 +17,7 @@ pub struct Floor {
     pub number: u64,
     /// The home of that term.
     pub author: NodeId,
-    /// In its WAL.
+    /// The position in the home's WAL.
     pub position: Lsn,
 }
 

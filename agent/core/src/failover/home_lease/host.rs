@@ -118,7 +118,7 @@ pub enum Reply {
 pub enum Readiness {
     /// Yes.
     Able,
-    /// Not now, or not known yet.
+    /// The node is not able now, or doesn't know yet.
     #[default]
     Unable,
     /// It is about to restart or leave.

@@ -10,7 +10,7 @@ use std::time::Duration;
 /// The node that a member votes for. Stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Vote {
-    /// Only rises.
+    /// The term, which never decreases.
     pub term: u64,
     /// The candidate or home of that term.
     pub home: Option<NodeId>,
@@ -42,7 +42,7 @@ fn with_drift_margin(length: Duration) -> Duration {
 }
 
 impl Voter {
-    /// At the start of the agent. Its last run may have made a long grant.
+    /// Restores the voter when the agent starts. Its last run may have made a long grant.
     #[must_use]
     pub fn restore(vote: Vote, floor: Option<Floor>, me: NodeId, now: Mono) -> Voter {
         let backs_another = vote.home.is_some_and(|home| home != me);

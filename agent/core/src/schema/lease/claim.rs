@@ -1,4 +1,4 @@
-//! When a node asks for the lease, keeps it and gives it back.
+//! Decides when a node requests, keeps and releases the schema lease.
 //!
 //! The shell passes in its observations, carries out each [`LeaseAction`], and calls again at
 //! [`LeaseClaim::next_wake`].
@@ -84,7 +84,7 @@ pub enum LeaseAction {
     Open {
         /// The lease's term.
         term: Term,
-        /// Until when.
+        /// The expiry.
         until: Mono,
     },
     /// Wait a moment until no transaction uses the lease, close it, and write its end mark. Answered by
@@ -122,11 +122,11 @@ struct HeldLease {
     term: Term,
     /// When each member was asked for the grant that it has given last.
     grants: BTreeMap<NodeId, Mono>,
-    /// Until when it counts at least: what was once true stays so when the members to be counted change.
+    /// The earliest expiry. A change of the voters doesn't shorten a lease that was valid.
     least: Mono,
     /// After a restart the agent waits until then for the members' answers before it ends the lease.
     patience: Mono,
-    /// Until when transactions were let in last.
+    /// The expiry that was last published to transactions.
     published: Mono,
     opened: Mono,
     renewed: Option<Mono>,
@@ -135,7 +135,7 @@ struct HeldLease {
 }
 
 impl HeldLease {
-    /// Until when a majority keeps its grants, with the margin.
+    /// The time until which a majority keeps its grants, with the margin.
     fn granted_until(&self, voters: &LeaseVoters<'_>) -> Mono {
         let mut asked: Vec<Mono> = voters
             .counted_voters()
@@ -185,7 +185,7 @@ pub struct LeaseClaim {
 pub struct FoundLease {
     /// The lease's term.
     pub term: Term,
-    /// Until when transactions may use it.
+    /// The time until which transactions may use it.
     pub until: Mono,
 }
 

@@ -70,7 +70,7 @@ struct LookAhead {
     bytes: usize,
     /// The bytes that pglogical has received since its last empty read.
     run_bytes: usize,
-    /// The same since its last commit.
+    /// The bytes read since the last commit.
     transaction_bytes: usize,
     current: Option<Current>,
     credit: Credit,
@@ -100,7 +100,7 @@ pub unsafe fn next_message(connection: Handle) -> (*mut u8, c_int) {
     })
 }
 
-/// In rows. With few buffers, the pages that are read much earlier would be evicted again.
+/// The look-ahead distance in rows. With few buffers, the pages that are read much earlier would be evicted again.
 fn distance_rows() -> usize {
     const BUFFERS_PER_ROW: usize = 64;
     // SAFETY: copies a setting.

@@ -31,7 +31,7 @@ struct Stream {
     own_version: String,
     /// The count of invalidations when that was read.
     read_at: Option<u64>,
-    /// By the provider's name of the table, for these two versions.
+    /// The routes, by the provider's name of the table, for these two versions.
     routes: BTreeMap<CString, Route>,
 }
 

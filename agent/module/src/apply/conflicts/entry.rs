@@ -13,10 +13,10 @@ use crate::rows::shape::{Column, Shape, Value};
 /// A recorded row has its key, and the other values that fit into so many bytes.
 const ROW_BYTES_MAX: usize = 64 << 10;
 
-/// The same for the copy from which the agent can write a discarded row again.
+/// The size limit of the copy from which the agent can restore a discarded row.
 const OLDER_ROW_BYTES_MAX: usize = 16 << 20;
 
-/// The same for each row of a refused change. The whole entry must stay below the limit of a text.
+/// The size limit of each row of a refused change. The whole entry must stay below the limit of a text.
 const REFUSED_ROW_BYTES_MAX: usize = 64 << 20;
 
 /// The maximum size of the row in the detail of a collision.

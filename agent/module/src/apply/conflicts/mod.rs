@@ -29,7 +29,7 @@ const ROUTINE_EVERY_US: u64 = 10_000_000;
 /// The updates that were no conflicts, of many transactions.
 #[derive(Default)]
 struct Routine {
-    /// By table, origin of the updates and origin of the rows.
+    /// The counts, by table, origin of the updates and origin of the rows.
     counts: BTreeMap<(u32, [u16; 2]), (Shape, u64)>,
     stored_at: pg_sys::TimestampTz,
 }

@@ -1,4 +1,4 @@
-//! How far a worker may confirm its stream. Knows nothing of PostgreSQL.
+//! Computes how far a worker may confirm its stream. Knows nothing of PostgreSQL.
 
 use std::collections::VecDeque;
 

@@ -66,7 +66,8 @@ impl<'a> Merger<'a> {
         }
     }
 
-    /// Also writes into the WAL what a relay passes on. `find_conflicting` checks the new row before it is stored.
+    /// Merges a change, and writes what a relay passes on into the WAL. `find_conflicting` checks the new row before it
+    /// is stored.
     pub fn apply(
         mut self,
         change: Change<'_, 'a>,

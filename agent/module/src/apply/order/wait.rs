@@ -12,7 +12,7 @@ use pgrx::pg_sys;
 /// How often a waiting worker checks whether it has to end, and whether it still subscribes to the awaited node.
 const CHECK_MS: i64 = 100;
 
-/// After so many checks, a cause that is in no spool counts as lost.
+/// The number of checks after which a cause that is in no spool counts as lost.
 const LOST_AFTER: u32 = 20;
 
 /// The origin of a node, if this one has to get its transactions from elsewhere.
@@ -49,7 +49,7 @@ fn restart_if_lost(node: Node, position: u64) {
     }
 }
 
-/// The same, but it also returns when `is_done` says so.
+/// Waits until the changes are applied, or until `is_done` returns true.
 pub fn until_applied_or(node: Node, position: u64, mut is_done: impl FnMut(Origin) -> bool) {
     let mut is_missing =
         |origin: &Origin| progress::visible_position(origin.number) < position && !is_done(*origin);

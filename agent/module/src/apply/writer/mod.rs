@@ -25,9 +25,10 @@ use pgrx::PgSqlErrorCode;
 /// How a change has come here.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Source {
-    /// In its place in the stream. A message of `pgaa.row_change` may have the whole old row.
+    /// The change is applied in its place in the stream. A message of `pgaa.row_change` may have the whole old row.
     Stream { is_message: bool },
-    /// In the stream, and converted to its table's present columns. Unless it `is_last_try`, its row may be in another partition.
+    /// The change is applied in the stream, and converted to its table's present columns. Unless it `is_last_try`, its
+    /// row may be in another partition.
     Late { is_last_try: bool },
     /// It is repeated as a write of this node, in a row with the old values that is not newer than this time.
     Repeated(i64),
@@ -44,7 +45,7 @@ pub enum Outcome {
     Missing,
     /// The new row belongs to another partition. The old one is deleted.
     Moved(RowText),
-    /// Its row has met one with another key, and was merged into it or left to the row check.
+    /// The row has collided with one that has another key, and was merged into it or left to the row check.
     Replaced,
     /// Another row has a unique value of the update. Nothing is written.
     Collided(Reason),

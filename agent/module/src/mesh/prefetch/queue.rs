@@ -15,7 +15,7 @@ enum State {
     Running,
     /// It has waited for the disk.
     Useful,
-    /// Its pages were cached, or its worker has come to it first.
+    /// The pages were cached, or the worker has reached the row first.
     Needless,
 }
 

@@ -19,7 +19,7 @@ struct Large {
 pub struct Cursor {
     /// All transactions up to here were read completely, or aren't wanted.
     position: u64,
-    /// With its base.
+    /// The open segment, with its base position.
     segment: Option<(Extent, Frames)>,
     large: Option<Large>,
     undone: Vec<Range<u64>>,

@@ -83,7 +83,7 @@ impl Directory {
         self.path.join(format!("{end:016X}.large"))
     }
 
-    /// The same before its commit.
+    /// The path of a transaction's file before its commit.
     pub(super) fn partial_path(&self, number: u64) -> PathBuf {
         self.path.join(format!("{number:016X}.partial"))
     }

@@ -63,7 +63,7 @@ pub(super) struct Head<'a> {
 }
 
 impl Head<'_> {
-    /// Also returns the tail.
+    /// Splits the input into its head and its tail.
     pub fn split(mut frame: &[u8]) -> Option<(Head<'_>, &[u8])> {
         let mut number = || Some(u64::from_be_bytes(frame.split_off(..8)?.try_into().ok()?));
         let (spilled_bytes, opening_bytes, count) = (number()?, number()?, number()?);

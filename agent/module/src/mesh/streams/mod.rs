@@ -16,7 +16,7 @@ const STREAMS_MAX: usize = 80;
 /// The maximum length of a connection string or a command.
 const TEXT_BYTES_MAX: usize = 3000;
 
-/// In the data directory.
+/// The directory of the spools, relative to the data directory.
 pub const SPOOLS: &str = "pgaa_spool";
 
 /// Up to `N` values without a pointer.
@@ -127,7 +127,7 @@ pub struct Stream {
     /// The worker has found that its next transaction depends on this position, which no spool has.
     pub lost_cause: Option<(Node, u64)>,
     pub stored: Extent,
-    /// Up to here the spool is on disk.
+    /// The position up to which the spool is on disk.
     pub synced: u64,
     pub reception: Reception,
 }
@@ -170,7 +170,7 @@ pub fn with_all<T>(work: impl FnOnce(&mut [Stream]) -> T) -> T {
     work(&mut all[..*count])
 }
 
-/// The same for one stream, if it still exists.
+/// Accesses one stream, if it still exists.
 pub fn with_stream<T>(id: StreamId, work: impl FnOnce(&mut Stream) -> T) -> Option<T> {
     with_all(|all| all.iter_mut().find(|it| it.id == id).map(work))
 }

@@ -14,7 +14,7 @@ const ROLE_SETTINGS: u32 = 2964;
 /// The search paths of `pg_restore`, of the agent's sessions, and of our functions.
 const PINNED_PATHS: [&[u8]; 3] = [b"", b"pg_catalog,pg_temp", b"pg_catalog, pg_temp"];
 
-/// From the configuration file, when the server started.
+/// The value from the configuration file, when the server started.
 static SERVER_PATH: OnceLock<Vec<u8>> = OnceLock::new();
 
 thread_local! {

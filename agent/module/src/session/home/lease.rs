@@ -32,7 +32,7 @@ pub struct Lease {
     phase: Phase,
     /// When the phase ends by itself, so that an agent that dies between two phases blocks no election.
     deadline: u64,
-    /// Until when a majority backs this server.
+    /// The time until which a majority backs this server.
     valid_until: u64,
     grants: [Grant; VOTERS_MAX],
 }

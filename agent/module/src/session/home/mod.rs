@@ -23,7 +23,7 @@ struct Shared {
     lease: Lease,
     /// The home, for error messages; empty if unknown.
     home: Name,
-    /// Until when scheduled jobs run here, in a mesh without the lease.
+    /// The time until which scheduled jobs run here, in a mesh without the lease.
     jobs_until: u64,
 }
 

@@ -220,7 +220,7 @@ pub fn require_home(what: &str) -> Option<u64> {
     }
 }
 
-/// The same for a utility statement. Those that control transactions also run in a failed one, which can't read catalogs.
+/// Fences a utility statement. Those that control transactions also run in a failed one, which can't read catalogs.
 #[pg_guard]
 pub extern "C-unwind" fn fence_utility(statement: Tree) {
     let tag = statement.tag();

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicPtr, AtomicU64, Ordering::SeqCst};
 /// How often a session checks that, also while it is idle.
 const CHECK_MS: i32 = 200;
 
-/// For how long a session depends on its term.
+/// The time for which a session depends on its term.
 #[derive(PartialEq, Eq)]
 pub enum Until {
     Commit,

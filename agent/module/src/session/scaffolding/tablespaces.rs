@@ -89,7 +89,8 @@ fn move_all(all: MoveAll) -> bool {
     true
 }
 
-/// With their quoted names. Ours never leave the database's tablespace this way, but they do leave others, so that those can be dropped.
+/// Lists the relations in a tablespace, with their quoted names. Ours never leave the database's tablespace this way,
+/// but they do leave others, so that those can be dropped.
 fn relations_in(tablespace: Oid, kinds: &[u8], all: MoveAll) -> Vec<(Oid, Vec<u8>)> {
     // SAFETY: the result is a list of OIDs. Copies a variable of this process.
     let (owners, is_default): (Vec<Oid>, _) = unsafe {

@@ -13,7 +13,7 @@ const LAST_SIGN: c_int = 274;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Word {
-    /// In lower case.
+    /// A keyword, in lower case.
     Keyword(Vec<u8>),
     /// As the catalog would have it.
     Identifier(Vec<u8>),

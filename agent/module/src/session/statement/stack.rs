@@ -146,7 +146,7 @@ pub extern "C-unwind" fn leave_statement(entered: Entered) {
     restore_overrides();
 }
 
-/// After a statement, or its failure.
+/// Restores the overridden settings after a statement, or its failure.
 fn restore_overrides() {
     volatility::restore_cache();
     role_clause::restore_hooks();

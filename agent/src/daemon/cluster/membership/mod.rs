@@ -90,7 +90,7 @@ fn apply_decided(
     Ok(())
 }
 
-/// Up to where the commits of a lost member have arrived: whatever it committed later is gone with it.
+/// Reports how far the commits of a lost member have arrived. Its later commits are lost.
 fn report_last_received(node: &AgentState, lost: NodeId) -> Option<String> {
     let roster = node.cluster.roster()?;
     let facts = node.server.last_facts()?;

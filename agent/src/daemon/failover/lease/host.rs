@@ -31,7 +31,7 @@ const WRITERS_PERIOD: Duration = Duration::from_millis(5);
 
 pub(in crate::daemon::failover) struct LeaseHost<'a> {
     node: &'a FailoverContext,
-    /// To the server of the home that this host renews.
+    /// The connection to the server of the home that this host renews.
     connection: Mutex<Option<HomeConnection>>,
 }
 

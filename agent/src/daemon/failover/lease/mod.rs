@@ -31,7 +31,7 @@ const SEQUENCES_PERIOD: Duration = Duration::from_secs(1);
 /// How long a move may take beyond `network.drain_s`.
 const MOVE_MAX: Duration = Duration::from_secs(15);
 
-/// For as long as the agent runs.
+/// Runs until the agent stops.
 pub async fn run(node: Arc<FailoverContext>) {
     while let Err(error) = configure_server(&node).await {
         debug!("[writes] is applied to the server later: {error:#}");
@@ -244,7 +244,7 @@ pub async fn move_to(node: &FailoverContext, wanted: &str) -> anyhow::Result<Act
     Ok(ActOutcome::done(format!("{name} is the home")))
 }
 
-/// The same on the home.
+/// Hands the lease over, on the home.
 pub async fn hand_over(node: &FailoverContext, target: NodeId) -> anyhow::Result<()> {
     let is_home = node.home_lease.view().0.home == Some(node.id());
     ensure!(

@@ -14,7 +14,7 @@ use tokio::sync::Mutex;
 pub struct MemberRows<'a>(&'a Participants<'a>, Mutex<BTreeSet<String>>);
 
 impl<'a> MemberRows<'a> {
-    /// For one round, which compares the key of each table once.
+    /// Creates the state for one round, which compares the key of each table once.
     pub fn new(participants: &'a Participants<'a>) -> MemberRows<'a> {
         MemberRows(participants, Mutex::default())
     }

@@ -48,7 +48,7 @@ use tokio::time::sleep;
 /// How often an empty queue is polled.
 const REST: Duration = Duration::from_secs(2);
 
-/// The same while relations are created and dropped all the time.
+/// The interval while relations are constantly created and dropped.
 const CHURN: Duration = Duration::from_millis(500);
 
 /// How often the database is polled until it is prepared: the slot for deletes must exist before the first delete.
@@ -60,7 +60,7 @@ const SOON: Duration = Duration::from_millis(200);
 /// The interval between two rounds while all that is open waits for people.
 const FOR_PEOPLE: Duration = Duration::from_secs(5);
 
-/// After a failure.
+/// The delay after a failure.
 const AFTER_FAILURE: Duration = Duration::from_secs(1);
 
 /// Shorter failures, such as those of a restart, are not reported.

@@ -28,7 +28,7 @@ const CLOSE_ORPHANS: Job = Job::every(
 )
 .in_stages(has_incidents);
 
-/// For as long as the agent runs.
+/// Runs until the agent stops.
 pub async fn run(node: Arc<RowsContext>) {
     let close_orphans = || async {
         let is_due =

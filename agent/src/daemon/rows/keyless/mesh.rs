@@ -15,7 +15,7 @@ const ORDER_BYTES: usize = 2 << 20;
 pub struct MemberTable<'a> {
     participants: &'a Participants<'a>,
     name: &'a str,
-    /// Without rests.
+    /// Whether to skip the pauses.
     eager: bool,
     shape: OnceLock<i64>,
 }

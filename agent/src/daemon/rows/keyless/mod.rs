@@ -62,7 +62,7 @@ pub async fn answer_request(
     Ok(answer)
 }
 
-/// For as long as the agent runs. A long comparison delays no change.
+/// Runs until the agent stops. A long comparison delays no change.
 pub async fn run(node: Arc<RowsContext>) {
     let schedule = unverified::Schedule::default();
     tokio::join!(

@@ -1,4 +1,4 @@
-//! How each setting is decided on.
+//! Derives each required setting.
 
 use super::{Item, Note, RequiredSettings, Rule, SettingInputs};
 use crate::postgres::instance::conf::{Assigned, split_list};
@@ -22,7 +22,7 @@ impl<'a> List<'a> {
         }
     }
 
-    /// With everything that is needed.
+    /// Builds the list of all required settings.
     pub fn complete(mut self) -> RequiredSettings {
         self.add_replication();
         self.add_module();

@@ -50,7 +50,7 @@ impl Rule {
         }
     }
 
-    /// The same for a value as a file has it.
+    /// Does the rule allow a value as a file spells it?
     #[must_use]
     pub fn allows(&self, written: &str) -> bool {
         let number = || list::parse_milliseconds(written).map(|it| it.to_string());

@@ -27,7 +27,7 @@ pub(super) fn last_written(repair: &Repair) -> Option<&RightVersion> {
         .or(winner_of(repair).map(|(_, winner)| &winner.right))
 }
 
-/// They are prepared when the first collision needs them.
+/// The statements for collisions, which are prepared on first use.
 pub(super) struct CollisionStatements {
     lock: Statement,
     conflicting: Statement,
