@@ -2,7 +2,7 @@
 //!
 //! Does not judge whom it reached: pairing and the pool of members each have their own rule.
 
-use crate::trust::credentials::Installed;
+use crate::trust::credentials::TlsIdentity;
 use crate::trust::{Fingerprint, fingerprint};
 use nix::sys::socket::{setsockopt, sockopt};
 use rustls_pki_types::{CertificateDer, ServerName};
@@ -63,7 +63,7 @@ pub(super) struct Outgoing {
 
 /// Connects with the credentials given.
 pub(super) async fn connect_tls(
-    own: &Installed,
+    own: &TlsIdentity,
     address: SocketAddr,
 ) -> Result<Outgoing, ConnectError> {
     let opened = timeout(CONNECT_TIMEOUT, open_stream(own, address)).await;
@@ -84,7 +84,7 @@ pub(super) async fn connect_tls(
 }
 
 async fn open_stream(
-    own: &Installed,
+    own: &TlsIdentity,
     address: SocketAddr,
 ) -> Result<TlsStream<TcpStream>, ConnectError> {
     let network = |error: io::Error| ConnectError::Network {

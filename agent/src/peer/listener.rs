@@ -5,7 +5,7 @@ use super::allowance::{Allowance, Metered};
 use super::connect::{exporter_secret, tune_socket};
 use super::limiter::{ConnectionLimiter, ConnectionPermit, Holder};
 use super::throttle::WarningThrottle;
-use crate::trust::credentials::Installed;
+use crate::trust::credentials::TlsIdentity;
 use crate::trust::verify::{Proven, Unproven};
 use crate::trust::{Credentials, Fingerprint, fingerprint, names};
 use parking_lot::Mutex;
@@ -241,7 +241,7 @@ impl Acceptor {
 
     async fn accept_tls(
         &self,
-        own: &Installed,
+        own: &TlsIdentity,
         tcp: TcpStream,
         remote: SocketAddr,
         permit: ConnectionPermit,

@@ -101,7 +101,7 @@ pub struct Enrolment {
 
 /// One state of the credentials; a connection keeps the one it began with.
 #[derive(Debug)]
-pub struct Installed {
+pub struct TlsIdentity {
     /// The certificate that is presented.
     pub certificate: CertificateDer<'static>,
     /// The fingerprint.
@@ -126,7 +126,7 @@ pub struct Credentials {
     clocks: Clocks,
     run: [u8; 16],
     provider: Arc<CryptoProvider>,
-    installed: RwLock<Arc<Installed>>,
+    installed: RwLock<Arc<TlsIdentity>>,
     changes: watch::Sender<u64>,
     /// The members' own keys.
     known: RwLock<BTreeMap<NodeId, KeyPrint>>,
@@ -176,7 +176,7 @@ impl Credentials {
     /// Verifies a client's certificate, and returns its identity.
     pub fn verify_client(
         &self,
-        installed: &Installed,
+        installed: &TlsIdentity,
         certificate: Option<&CertificateDer<'_>>,
     ) -> Result<Proven, Unproven> {
         let now = unix_time(self.clocks.wall());
@@ -187,7 +187,7 @@ impl Credentials {
     /// Verifies a server's certificate, and returns its identity.
     pub fn verify_server(
         &self,
-        installed: &Installed,
+        installed: &TlsIdentity,
         certificate: &CertificateDer<'_>,
     ) -> Result<Proven, Unproven> {
         let now = unix_time(self.clocks.wall());
@@ -251,7 +251,7 @@ impl Credentials {
 
     /// The credentials in force.
     #[must_use]
-    pub fn current(&self) -> Arc<Installed> {
+    pub fn current(&self) -> Arc<TlsIdentity> {
         self.installed.read().clone()
     }
 
@@ -471,12 +471,12 @@ impl Parts<'_> {
         certificate: CertificateDer<'static>,
         enrolment: Option<Enrolment>,
         serial: u64,
-    ) -> Result<Installed, CredentialsError> {
+    ) -> Result<TlsIdentity, CredentialsError> {
         let ca = enrolment
             .as_ref()
             .map(|enrolment| enrolment.ca.as_slice())
             .unwrap_or_default();
-        Ok(Installed {
+        Ok(TlsIdentity {
             verifier: Verifier::new(ca, self.provider)?,
             server: Arc::new(self.server(certificate.clone())?),
             client: Arc::new(self.client(certificate.clone())?),

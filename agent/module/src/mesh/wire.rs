@@ -266,7 +266,7 @@ impl Running {
 
 /// The confirmation that a provider's commits wait for. pglogical ignores this kind of message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Demand {
+pub enum ConfirmationLevel {
     Nothing,
     Stored,
     /// The same, but some sessions use `synchronous_commit = remote_apply`.
@@ -274,17 +274,17 @@ pub enum Demand {
     Applied,
 }
 
-impl Demand {
+impl ConfirmationLevel {
     pub fn message(self) -> Vec<u8> {
         vec![b'm', self as u8]
     }
 
-    pub fn parse(message: &[u8]) -> Option<Demand> {
+    pub fn parse(message: &[u8]) -> Option<ConfirmationLevel> {
         Some(match message.strip_prefix(b"m")? {
-            [0] => Demand::Nothing,
-            [1] => Demand::Stored,
-            [2] => Demand::SometimesApplied,
-            _ => Demand::Applied,
+            [0] => ConfirmationLevel::Nothing,
+            [1] => ConfirmationLevel::Stored,
+            [2] => ConfirmationLevel::SometimesApplied,
+            _ => ConfirmationLevel::Applied,
         })
     }
 }

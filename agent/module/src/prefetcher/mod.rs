@@ -6,7 +6,7 @@ mod pages;
 
 use crate::apply::arrival::protocol::Job;
 use crate::mesh::flow::now_us;
-use crate::mesh::prefetch::Membership;
+use crate::mesh::prefetch::PoolSlot;
 use crate::pg::stalls::StallWatch;
 use crate::pg::{self, background_worker};
 use crate::session::mesh_settings;
@@ -31,7 +31,7 @@ const SETTINGS: [(&CStr, &CStr); 3] = [
 #[unsafe(no_mangle)]
 pub extern "C-unwind" fn pgaa_prefetcher_main(database: pg_sys::Datum) {
     mesh_settings::watch_reloads();
-    let Some(membership) = Membership::claim() else {
+    let Some(membership) = PoolSlot::claim() else {
         return;
     };
     SETTINGS.iter().for_each(mesh_settings::pin_setting);
@@ -46,7 +46,7 @@ pub extern "C-unwind" fn pgaa_prefetcher_main(database: pg_sys::Datum) {
 }
 
 /// Runs the jobs of one transaction. Returns whether there were any.
-fn run_batch(membership: &Membership) -> bool {
+fn run_batch(membership: &PoolSlot) -> bool {
     let (ends_at_us, mut had_job) = (now_us() + TRANSACTION_US, false);
     // SAFETY: no transaction is open.
     unsafe { pg_sys::StartTransactionCommand() };

@@ -2,7 +2,7 @@
 
 use crate::mesh::mark::{Mark, Node};
 use crate::mesh::spool::{Dictionary, Spool, Transaction};
-use crate::mesh::wire::{self, Demand, Running, Subject};
+use crate::mesh::wire::{self, ConfirmationLevel, Running, Subject};
 use std::collections::BTreeMap;
 use std::io::{Error, Result};
 
@@ -28,7 +28,7 @@ pub struct Intake {
     /// Nothing beyond this is confirmed: a provider that was rolled back would use those positions again.
     pub reached: u64,
     /// `None` from an older module.
-    pub demand: Option<Demand>,
+    pub demand: Option<ConfirmationLevel>,
     pub is_reply_requested: bool,
 }
 
@@ -67,7 +67,7 @@ impl Intake {
     }
 
     fn take_control(&mut self, message: &[u8], spool: &mut Spool) -> Result<()> {
-        self.demand = Demand::parse(message).or(self.demand);
+        self.demand = ConfirmationLevel::parse(message).or(self.demand);
         self.is_reply_requested |= matches!(message, [b'k', .., 1]);
         match wire::parse_keepalive(message) {
             Some((position, _)) if self.open.is_none() => self.commit(position, spool),

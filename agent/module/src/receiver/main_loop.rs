@@ -11,7 +11,7 @@ use crate::mesh::flow::now_us;
 use crate::mesh::progress;
 use crate::mesh::spool::{Cursor, Spool, Transaction};
 use crate::mesh::streams::{self, Inline, Reception, Stream, StreamId};
-use crate::mesh::wire::{self, Demand};
+use crate::mesh::wire::{self, ConfirmationLevel};
 use crate::pg::sockets::{self, READABLE, WRITABLE, Waiter};
 use crate::session::mesh_settings;
 use std::io::{self, ErrorKind};
@@ -331,7 +331,7 @@ impl Receiver {
             && self
                 .upstream
                 .as_ref()
-                .is_some_and(|it| it.demand() == Demand::Stored)
+                .is_some_and(|it| it.demand() == ConfirmationLevel::Stored)
         {
             self.feeds_at = now + BATCH_US;
         }
@@ -386,7 +386,7 @@ impl Receiver {
             // Otherwise its feedback waits for the next turn, which saves a wake-up for each commit.
             let is_awaited = feed.cursor.is_none()
                 || self.room != Room::Plenty
-                || upstream.is_none_or(|it| it.demand() > Demand::Stored);
+                || upstream.is_none_or(|it| it.demand() > ConfirmationLevel::Stored);
             let mut events = READABLE * u32::from(is_awaited);
             match self.feeds_at.saturating_sub(now_us()) {
                 _ if !feed.has_output(&self.spool) => {}

@@ -5,7 +5,7 @@ use crate::mesh::mark::Node;
 use crate::mesh::progress;
 use crate::mesh::spool::Spool;
 use crate::mesh::streams::{self, Reception, Stream, StreamId};
-use crate::mesh::wire::{self, Demand};
+use crate::mesh::wire::{self, ConfirmationLevel};
 use crate::pg;
 use crate::pg::libpq::Connection;
 use crate::pg::sockets::{self, Interest, READABLE, WRITABLE};
@@ -100,11 +100,11 @@ impl Upstream {
     }
 
     /// The commits of an older module expect to be visible when they are confirmed.
-    pub fn demand(&self) -> Demand {
+    pub fn demand(&self) -> ConfirmationLevel {
         self.intake.demand.unwrap_or(if self.intake.reached > 0 {
-            Demand::Applied
+            ConfirmationLevel::Applied
         } else {
-            Demand::Nothing
+            ConfirmationLevel::Nothing
         })
     }
 
@@ -134,7 +134,7 @@ impl Upstream {
 
     pub fn describe(&self, reception: &mut Reception) {
         reception.heard_at = self.is_streaming().then_some(self.heard_at);
-        reception.is_awaited = self.demand() > Demand::Nothing;
+        reception.is_awaited = self.demand() > ConfirmationLevel::Nothing;
         reception.lacks = self
             .intake
             .unmet
@@ -207,7 +207,7 @@ impl Upstream {
     pub fn reply(&mut self, flushed: u64, is_tick: bool, now: u64) -> Result<(), String> {
         self.confirm();
         let (demand, (last, last_at)) = (self.demand(), self.replied);
-        if !self.is_streaming() || demand == Demand::Nothing && !is_tick {
+        if !self.is_streaming() || demand == ConfirmationLevel::Nothing && !is_tick {
             return Ok(());
         }
         let applied = progress::visible_position(self.id.origin).min(self.confirmed);
@@ -216,7 +216,7 @@ impl Upstream {
             .min(self.intake.reached)
             .max(self.slot_start.unwrap_or(0));
         let positions = [
-            if demand == Demand::Applied {
+            if demand == ConfirmationLevel::Applied {
                 applied
             } else {
                 self.confirmed
@@ -224,7 +224,8 @@ impl Upstream {
             flushed,
             applied,
         ];
-        let is_awaited = positions[0] > last[0] || demand > Demand::Stored && applied > last[2];
+        let is_awaited =
+            positions[0] > last[0] || demand > ConfirmationLevel::Stored && applied > last[2];
         let is_asked = is_tick && std::mem::take(&mut self.intake.is_reply_requested);
         if is_asked {
             self.asked = (
@@ -266,7 +267,7 @@ impl Upstream {
 
     fn confirm(&mut self) {
         let reached = self.intake.reached;
-        if self.demand() == Demand::Nothing {
+        if self.demand() == ConfirmationLevel::Nothing {
             self.confirmed = reached;
         } else if reached > self.unconfirmed.back().map_or(self.confirmed, |it| it.0) {
             self.unconfirmed

@@ -6,7 +6,7 @@ use super::{running, shutdown};
 use crate::mesh::confirm::{self, Confirm};
 use crate::mesh::mark::Mark;
 use crate::mesh::record::CommitRecord;
-use crate::mesh::wire::{self, Demand, PAYLOAD, Running};
+use crate::mesh::wire::{self, ConfirmationLevel, PAYLOAD, Running};
 use pgrx::{pg_guard, pg_sys};
 use std::cell::{Cell, RefCell};
 use std::ffi::c_char;
@@ -23,7 +23,7 @@ pub struct Stream {
     begin: Option<Vec<u8>>,
     knows_mark_table: bool,
     /// The demand that was last sent to the subscriber.
-    demand: Option<Demand>,
+    demand: Option<ConfirmationLevel>,
 }
 
 static mut NEXT: *const Methods = std::ptr::null();
@@ -111,13 +111,13 @@ impl Stream {
         // SAFETY: only this process writes its `WalSnd`.
         let is_named =
             unsafe { pg_sys::MyWalSnd.as_ref() }.is_some_and(|it| it.sync_standby_priority > 0);
-        let awaits_apply = self.demand == Some(Demand::SometimesApplied)
+        let awaits_apply = self.demand == Some(ConfirmationLevel::SometimesApplied)
             || self.commit.is_some_and(|it| it.awaits_apply);
         let demand = match confirm::current_mode() {
-            Confirm::Off if !is_named => Demand::Nothing,
-            Confirm::Stored if awaits_apply => Demand::SometimesApplied,
-            Confirm::Stored => Demand::Stored,
-            Confirm::Off | Confirm::Applied => Demand::Applied,
+            Confirm::Off if !is_named => ConfirmationLevel::Nothing,
+            Confirm::Stored if awaits_apply => ConfirmationLevel::SometimesApplied,
+            Confirm::Stored => ConfirmationLevel::Stored,
+            Confirm::Off | Confirm::Applied => ConfirmationLevel::Applied,
         };
         (self.demand.replace(demand) != Some(demand)).then(|| demand.message())
     }

@@ -2,7 +2,7 @@
 
 use crate::daemon::state::agent::AgentState;
 use crate::postgres::Source;
-use crate::postgres::client::conninfo::{BadConninfo, Remote};
+use crate::postgres::client::conninfo::{BadConninfo, PeerServer};
 use anyhow::Context;
 use pgaa_core::cluster::roster::Roster;
 use pgaa_core::ids::{Lsn, NodeId, pglogical_node_name};
@@ -16,7 +16,7 @@ pub fn member_dsn(
     address: SocketAddr,
 ) -> Result<String, BadConninfo> {
     let files = node.credentials.files();
-    let remote = Remote {
+    let remote = PeerServer {
         node: member,
         address,
         database: &node.settings.policy.database,

@@ -117,7 +117,7 @@ impl SchemaVotes {
         self.users.lock().clone()
     }
 
-    fn allowed(&self, now: Mono) -> BTreeSet<NodeId> {
+    fn excused_members(&self, now: Mono) -> BTreeSet<NodeId> {
         let mut without = self.without.lock();
         without.retain(|_, until| now < *until);
         without.keys().copied().collect()
@@ -160,7 +160,7 @@ impl SchemaVotes {
 #[must_use]
 pub fn waived_members(node: &SchemaContext) -> BTreeSet<NodeId> {
     let now = node.clocks.mono();
-    let mut without = node.schema.votes.allowed(now);
+    let mut without = node.schema.votes.excused_members(now);
     if !without.is_empty() {
         let reach = node.cluster.reach(now);
         without.retain(|member| reach.get(member) != Some(&Reach::Up));

@@ -214,7 +214,7 @@ fn object_name(field: &'static str, name: String) -> Decoded<String> {
     }
 }
 
-fn decode_words<T: FromIterator<String>>(field: &'static str, list: Vec<String>) -> Decoded<T> {
+fn decode_text_list<T: FromIterator<String>>(field: &'static str, list: Vec<String>) -> Decoded<T> {
     // Some have an entry for each table, so only the size of the message limits them.
     let list = list.into_iter();
     list.map(|word| decode_text(field, word, TEXT_BYTES_MAX))
@@ -233,16 +233,16 @@ fn decode_facts(told: wire::ServerFacts) -> Decoded<ServerFacts> {
         senders_free: told.senders_free,
         workers_free: told.workers_free,
         wal_can_be_read: told.wal_can_be_read,
-        replicated: decode_words("facts.replicated", told.replicated)?,
-        blockers: decode_words("facts.blockers", told.blockers)?,
-        prepared: decode_words("facts.prepared", told.prepared)?,
-        extensions: decode_words("facts.extensions", told.extensions)?,
+        replicated: decode_text_list("facts.replicated", told.replicated)?,
+        blockers: decode_text_list("facts.blockers", told.blockers)?,
+        prepared: decode_text_list("facts.prepared", told.prepared)?,
+        extensions: decode_text_list("facts.extensions", told.extensions)?,
         collation_recorded: decode_text(
             "facts.collation_recorded",
             told.collation_recorded,
             TEXT_BYTES_MAX,
         )?,
-        untrusted_code: decode_words("facts.untrusted_code", told.untrusted_code)?,
+        untrusted_code: decode_text_list("facts.untrusted_code", told.untrusted_code)?,
     })
 }
 

@@ -8,7 +8,7 @@ use crate::peer::convert::{self, BadMessage};
 use crate::peer::throttle::WarningThrottle;
 use crate::peer::types::{PairingAnswer, PairingQuestion};
 use crate::peer::{MESSAGE_BYTES_MAX, PROTOCOL};
-use crate::trust::credentials::Installed;
+use crate::trust::credentials::TlsIdentity;
 use crate::trust::{Credentials, Fingerprint, JoinToken};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
@@ -151,7 +151,7 @@ impl PairingClient {
     fn transcript<'a>(
         &'a self,
         token: &'a JoinToken,
-        own: &'a Installed,
+        own: &'a TlsIdentity,
         seen: &'a ServerIdentity,
         server: NodeId,
     ) -> Transcript<'a> {

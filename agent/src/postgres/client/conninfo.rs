@@ -21,7 +21,7 @@ pub struct BadConninfo {
 
 /// How another node's server is reached.
 #[derive(Debug, Clone, Copy)]
-pub struct Remote<'a> {
+pub struct PeerServer<'a> {
     /// The peer's node; its certificate must carry `<uuid>.pgaa`.
     pub node: NodeId,
     /// Where its PostgreSQL listens.
@@ -70,7 +70,7 @@ fn path_text<'a>(keyword: &'static str, path: &'a Path) -> Result<&'a str, BadCo
     path.to_str().ok_or(BadConninfo { keyword })
 }
 
-impl Remote<'_> {
+impl PeerServer<'_> {
     /// The connection string by which this node's server reaches the other.
     ///
     /// `host` is only the name that the certificate must carry; `hostaddr` is dialled.
@@ -201,7 +201,7 @@ mod tests {
 
     #[test]
     fn a_remote_is_verified_and_dialled_by_address() {
-        let remote = Remote {
+        let remote = PeerServer {
             node: NodeId(uuid::Uuid::from_u128(7)),
             address: "[::1]:6150".parse().unwrap(),
             database: "shop",

@@ -56,7 +56,7 @@ fn file_stamps(files: &AccessFiles) -> [Option<Stamp>; 2] {
 impl Inspector {
     /// Puts what the two files say among the observed facts.
     pub fn inspect(&mut self, settings: &Settings, now: Mono, facts: &mut PostgresFacts) {
-        match self.access(settings, now) {
+        match self.current_access_rules(settings, now) {
             Ok(access) => {
                 facts.gate_open = access.gate != Some(Gate::Closed);
                 facts.admitted.clone_from(&access.members);
@@ -65,7 +65,11 @@ impl Inspector {
         }
     }
 
-    fn access(&mut self, settings: &Settings, now: Mono) -> Result<&AccessRules, GateError> {
+    fn current_access_rules(
+        &mut self,
+        settings: &Settings,
+        now: Mono,
+    ) -> Result<&AccessRules, GateError> {
         let known = self.cached.take().filter(|cached| {
             let stamps = file_stamps(&cached.files);
             stamps.iter().all(Option::is_some)

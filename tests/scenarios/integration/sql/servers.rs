@@ -7,7 +7,7 @@ use pgaa_agent::config::{
     PostgresSettings, Settings,
 };
 use pgaa_agent::postgres::Postgres;
-use pgaa_agent::postgres::client::conninfo::Remote;
+use pgaa_agent::postgres::client::conninfo::PeerServer;
 use pgaa_core::ids::{Name, NodeId};
 use pgaa_core::policy::{ConflictResolution, FoundingSet, Policy};
 use pgaa_core::wal_guard::SlotPolicy;
@@ -67,7 +67,7 @@ impl Servers {
     /// How `provider` is reached by `subscriber`.
     pub fn conninfo(&self, subscriber: usize, provider: usize) -> Result<String> {
         let (from, to) = (&self.all[subscriber], &self.all[provider]);
-        let remote = Remote {
+        let remote = PeerServer {
             node: to.node,
             address: SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), to.port),
             database: DATABASE,

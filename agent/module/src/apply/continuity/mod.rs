@@ -4,7 +4,7 @@
 
 mod bound;
 
-use crate::mesh::wire::{self, Demand};
+use crate::mesh::wire::{self, ConfirmationLevel};
 use crate::mesh::{position_file, progress, worker};
 use crate::pg::{self, Call};
 use bound::Bound;
@@ -55,8 +55,8 @@ pub fn install() {
 pub fn receive_control_message(message: &[u8]) {
     let checked = STREAM.with_borrow_mut(|stream| {
         stream.is_reply_requested |= matches!(message, [b'k', .., 1]);
-        stream.is_awaited =
-            Demand::parse(message).map_or(stream.is_awaited, |it| it > Demand::Nothing);
+        stream.is_awaited = ConfirmationLevel::parse(message)
+            .map_or(stream.is_awaited, |it| it > ConfirmationLevel::Nothing);
         wire::read_start(message).map_or(Ok(()), |start| stream.start_at(start))
     });
     if let Err(gap) = checked {

@@ -107,11 +107,11 @@ pub fn withdraw_job(ticket: Ticket) -> bool {
 }
 
 /// A prefetcher's place in the pool, until the process exits.
-pub struct Membership(usize);
+pub struct PoolSlot(usize);
 
-impl Membership {
+impl PoolSlot {
     /// `None` if the pool is complete.
-    pub fn claim() -> Option<Membership> {
+    pub fn claim() -> Option<PoolSlot> {
         #[pg_guard]
         extern "C-unwind" fn release(_code: std::ffi::c_int, index: pg_sys::Datum) {
             POOL.exclusive().members[index.value()] = None;
@@ -126,7 +126,7 @@ impl Membership {
                 is_idle: false,
             });
         }
-        Some(Membership(index))
+        Some(PoolSlot(index))
     }
 
     /// Has the pool become too small for it?

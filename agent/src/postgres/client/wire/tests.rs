@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::clock::Clocks;
-use crate::postgres::client::conninfo::{Remote, parse_keywords};
+use crate::postgres::client::conninfo::{PeerServer, parse_keywords};
 use crate::trust::{Authority, Credentials};
 use pgaa_core::ids::{ClusterId, NodeId};
 use tempfile::TempDir;
@@ -80,7 +80,7 @@ async fn copy(wanted: NodeId, own_ca: bool, answer: Vec<u8>) -> Result<Vec<u8>, 
     let (_ours, joiner) = enrolled(trusted, JOINER, clocks);
     let (address, served) = server(&source, answer).await;
     let files = joiner.files();
-    let remote = Remote {
+    let remote = PeerServer {
         node: wanted,
         address,
         database: "shop",
