@@ -243,7 +243,7 @@ spec:
             matchLabels: {app.kubernetes.io/name: pgaa-proxy}
       containers:
         - name: haproxy
-          image: ghcr.io/OWNER/pgaa-agent:0.4.0
+          image: ghcr.io/OWNER/pgaa-agent:0.5.0
           command: [haproxy, -W, -f, /etc/haproxy/haproxy.cfg]
           ports:
             - {name: postgresql, containerPort: 5432}
@@ -311,7 +311,7 @@ spec:
       containers:
         # It runs PostgreSQL too.
         - name: agent
-          image: ghcr.io/OWNER/pgaa-agent:0.4.0
+          image: ghcr.io/OWNER/pgaa-agent:0.5.0
           command:
             - bash
             - -euc

@@ -20,7 +20,7 @@ SMALL_RESERVE = "--set settings.slots.reserve_percent=2"
 
 
 def shell(script, **options):
-    script = script.replace("registry.example.com/pgaa:0.4.0", f"{IMAGE} {SMALL_RESERVE}")
+    script = script.replace("registry.example.com/pgaa:0.5.0", f"{IMAGE} {SMALL_RESERVE}")
     return run(*HOSTS, "run", "c1", "bash", "-euo", "pipefail", "-c", script, **options)
 
 
