@@ -16,12 +16,18 @@ const EQUAL: u16 = 3;
 pub struct Access {
     index: pg_sys::Oid,
     keys: Vec<pg_sys::ScanKeyData>,
+    has_all_columns: bool,
     unique: bool,
 }
 
 impl Access {
     /// `None` unless this is a B-tree of all rows, on columns that have one of the values.
     pub fn by_index(oid: pg_sys::Oid, values: &Values<'_>) -> Option<Access> {
+        Access::by_prefix(oid, values).filter(|access| access.has_all_columns)
+    }
+
+    /// The same, but only the first column needs a value.
+    fn by_prefix(oid: pg_sys::Oid, values: &Values<'_>) -> Option<Access> {
         let index = OpenRelation::index(oid, pg_sys::AccessShareLock).keep_lock();
         let whole = !index.is_partial();
         let usable =
@@ -33,16 +39,18 @@ impl Access {
                 .find(|(column, _)| usable && column.number == number)?;
             Some(equality_key(&index, position, *value))
         };
-        let mut keys: Vec<_> = (0..index.key_columns().len())
-            .map(key)
-            .collect::<Option<_>>()?;
+        let mut keys: Vec<_> = (0..index.key_columns().len()).map_while(key).collect();
+        let has_all_columns = keys.len() == index.key_columns().len();
         // A scan takes the keys of a column that the index has twice for those of its first place.
         let mut seen = std::collections::BTreeSet::new();
         keys.retain(|key| seen.insert(key.sk_attno));
-        let unique = index.index().indisunique && keys.iter().all(|key| key.sk_flags == 0);
-        Some(Access {
+        let unique = has_all_columns
+            && index.index().indisunique
+            && keys.iter().all(|key| key.sk_flags == 0);
+        (!keys.is_empty()).then_some(Access {
             index: oid,
             keys,
+            has_all_columns,
             unique,
         })
     }
@@ -55,34 +63,55 @@ impl Access {
         attempt()?.or_else(|| attempt()?)
     }
 
-    /// The access that probably reads the fewest rows.
-    pub fn best(table: &Table, values: &Values<'_>) -> Access {
+    /// The ways to the rows with these values, at least one. A unique index needs no alternative.
+    pub fn candidates(table: &Table, values: &Values<'_>) -> Vec<Access> {
         let indexes = table.relation.indexes();
-        let usable = indexes.filter_map(|index| Access::by_index(index, values));
-        usable
-            .max_by_key(|access| (access.unique, access.keys.len()))
-            .unwrap_or_default()
+        let usable: Vec<_> = indexes
+            .filter_map(|index| Access::by_prefix(index, values))
+            .collect();
+        match usable.iter().find(|access| access.unique) {
+            None if !usable.is_empty() => usable,
+            unique => vec![unique.cloned().unwrap_or_default()],
+        }
     }
 
-    /// The first row that `accepts` takes. That function must not keep memory of PostgreSQL.
-    pub fn find(mut self, table: &Table, mut accepts: impl FnMut(Row) -> bool) -> Option<TupleId> {
-        let mut scratch = Scratch::new(c"pgaa row search");
-        // SAFETY: registering copies the snapshot.
-        let snapshot = unsafe { pg_sys::RegisterSnapshot(pg_sys::GetLatestSnapshot()) };
-        // SAFETY: the keys were made for this index.
-        let mut scan = unsafe { Scan::new(table.relation, snapshot, self.index, &mut self.keys) };
-        let found = loop {
-            match scan.next_row() {
-                // SAFETY: the result is a boolean.
-                Some(row) if !unsafe { scratch.run(|| accepts(row)) } => {}
-                row => break row.map(Row::tuple_id),
-            }
-        };
-        drop(scan);
-        // SAFETY: the scan has ended.
-        unsafe { pg_sys::UnregisterSnapshot(snapshot) };
-        found
+    /// See [`find_by_any`].
+    pub fn find(self, table: &Table, accepts: impl FnMut(Row) -> bool) -> Option<TupleId> {
+        find_by_any(&mut [self], table, accepts)
     }
+}
+
+/// The first row that `accepts` takes. That function must not keep memory of PostgreSQL, and each access must lead to all such rows.
+///
+/// The scans take turns, so the one that is most selective for these very values ends the search, whatever the statistics say.
+pub fn find_by_any(
+    accesses: &mut [Access],
+    table: &Table,
+    mut accepts: impl FnMut(Row) -> bool,
+) -> Option<TupleId> {
+    let mut scratch = Scratch::new(c"pgaa row search");
+    // SAFETY: registering copies the snapshot.
+    let snapshot = unsafe { pg_sys::RegisterSnapshot(pg_sys::GetLatestSnapshot()) };
+    // SAFETY: the keys were made for their index.
+    let mut unopened = accesses
+        .iter_mut()
+        .map(|it| unsafe { Scan::new(table.relation, snapshot, it.index, &mut it.keys) });
+    let mut waiting = std::collections::VecDeque::new();
+    let found = loop {
+        let Some(mut scan) = unopened.next().or_else(|| waiting.pop_front()) else {
+            break None;
+        };
+        match scan.next_row() {
+            // SAFETY: the result is a boolean.
+            Some(row) if !unsafe { scratch.run(|| accepts(row)) } => {}
+            row => break row.map(Row::tuple_id),
+        }
+        waiting.push_back(scan);
+    };
+    drop(waiting);
+    // SAFETY: the scans have ended.
+    unsafe { pg_sys::UnregisterSnapshot(snapshot) };
+    found
 }
 
 /// The condition that a key column of a B-tree has this value.

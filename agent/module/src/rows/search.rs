@@ -70,8 +70,10 @@ impl History {
             return hashed;
         }
         #[expect(clippy::disallowed_methods, reason = "the server has no clock handle")]
-        let (access, began) = (Access::best(table, values), Instant::now());
-        let found = scan::find_and_lock(table, || access.clone().find(table, matches));
+        let (accesses, began) = (Access::candidates(table, values), Instant::now());
+        let found = scan::find_and_lock(table, || {
+            scan::find_by_any(&mut accesses.clone(), table, matches)
+        });
         // One search alone, such as a wait for a lock, is no bulk change.
         if !self.spent.is_zero() && self.spent > HASHING_A_PAGE * table.relation.blocks() {
             self.hash_rows(table, values, found.map(Row::tuple_id).unwrap_or_default());
