@@ -48,6 +48,7 @@ pub extern "C-unwind" fn _PG_init() {
     mesh::prefetch::install();
     pg::background_worker::install();
     receiver::install();
+    sender::streaming::define_parameter();
     session::heap_writes::install();
     mesh::catalog_changes::install();
     apply::order::install();

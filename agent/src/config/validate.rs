@@ -283,6 +283,7 @@ impl Check<'_> {
                 .text("durability.confirm")
                 .and_then(|word| word.parse().ok()),
             spool_mb: self.number("durability.spool_mb"),
+            streaming_kb: self.number("durability.streaming_kb"),
         }
     }
 

@@ -71,7 +71,28 @@ pub fn compare() -> Result<()> {
                 "1 s",
             );
         }
+        let [ours, control] = systems.map(wait_after_reconnect);
+        report(
+            "a commit after a reconnect beside an open import",
+            &format!("{:.2} s, control {:.2} s", ours?, control?),
+            "2 s",
+        );
         Ok(())
+    })
+}
+
+/// The copy has received 1.5 million rows of the import.
+fn wait_after_reconnect(system @ [writer, _]: System) -> Result<f64> {
+    let (job, small) = (
+        Session::open(writer)?.for_long_statements(),
+        Session::open(writer)?,
+    );
+    job.query("begin; insert into big select generate_series(1, 1500000)")?;
+    catch_up(system)?;
+    let admin = Session::open_as_admin(writer)?;
+    seconds_of(|| {
+        admin.query("select pg_terminate_backend(pid, 5000) from pg_stat_replication")?;
+        small.query("insert into orders default values")
     })
 }
 

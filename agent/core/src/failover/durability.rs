@@ -34,6 +34,8 @@ pub struct DurabilityPolicy {
     pub confirm: Option<Confirm>,
     /// How much of one provider's changes may wait on this node's disk.
     pub spool_mb: u32,
+    /// The size of the parts in which a running transaction is sent; 0 sends each at its commit.
+    pub streaming_kb: u32,
 }
 
 /// When a node confirms another's commit.
@@ -56,6 +58,7 @@ impl Default for DurabilityPolicy {
             wait: Duration::from_secs(5),
             confirm: None,
             spool_mb: 16 << 10,
+            streaming_kb: 4 << 10,
         }
     }
 }

@@ -98,8 +98,7 @@ pub(super) fn add_findings(view: &View<'_>, inbound: &Inbound<'_>, plan: &mut Pl
                 command: "free space in the data directory, or raise durability.spool_mb".to_owned(),
                 subject: Subject::peers([&name]),
             });
-        }
-        if receiver.is_bypassed {
+        } else if receiver.is_bypassed {
             plan.findings.push(Finding {
                 severity: if view.inputs.policy.durability.copies > 1 { Health::Degraded } else { Health::Ok },
                 code: FindingCode::ReceiverMissing.into(),

@@ -172,6 +172,13 @@ pub fn position_of(message: &[u8]) -> u64 {
     number_at(message, 1)
 }
 
+/// The same, unless the message only describes a table, or has no position.
+pub fn change_position(message: &[u8]) -> Option<u64> {
+    let is_change =
+        !payload(message).is_empty() && !matches!(Subject::of(message), Subject::Description(_));
+    Some(position_of(message)).filter(|position| is_change && *position > 0)
+}
+
 /// A message's relation to the table with this number.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Subject {
@@ -221,9 +228,10 @@ pub fn split_message<'a>(input: &mut &'a [u8]) -> Option<(u8, &'a [u8])> {
 pub enum Running {
     /// Some of its changes follow, up to `Pause`.
     Resume(u32),
-    Pause,
-    /// The transaction's changes at these positions were rolled back to a savepoint.
-    Undo(u32, Range<u64>),
+    /// Has the position at which another connection can resume the transaction, or 0.
+    Pause(u64),
+    /// The transaction's changes from this position on were rolled back to a savepoint.
+    Undo(u32, u64),
     Abort(u32),
     /// Stands for all its changes, between its `BEGIN` and `COMMIT`.
     Changes(u32),
@@ -234,33 +242,64 @@ impl Running {
     pub const PAUSE: u8 = b')';
 
     pub fn payload(self) -> Vec<u8> {
-        let (kind, xid, range) = match self {
-            Running::Resume(xid) => (Running::RESUME, xid, 0..0),
-            Running::Pause => (Running::PAUSE, 0, 0..0),
-            Running::Undo(xid, range) => (b'<', xid, range),
-            Running::Abort(xid) => (b'!', xid, 0..0),
-            Running::Changes(xid) => (b'*', xid, 0..0),
+        let (kind, xid, position) = match self {
+            Running::Resume(xid) => (Running::RESUME, xid, 0),
+            Running::Pause(position) => (Running::PAUSE, 0, position),
+            Running::Undo(xid, position) => (b'<', xid, position),
+            Running::Abort(xid) => (b'!', xid, 0),
+            Running::Changes(xid) => (b'*', xid, 0),
         };
-        [kind]
-            .into_iter()
-            .chain(
-                [xid.into(), range.start, range.end]
-                    .into_iter()
-                    .flat_map(u64::to_be_bytes),
-            )
-            .collect()
+        [
+            &[kind][..],
+            &u64::from(xid).to_be_bytes(),
+            &position.to_be_bytes(),
+        ]
+        .concat()
     }
 
     pub fn parse(payload: &[u8]) -> Option<Running> {
         let xid = number_at(payload, 1) as u32;
         Some(match *payload.first()? {
             Running::RESUME => Running::Resume(xid),
-            Running::PAUSE => Running::Pause,
-            b'<' => Running::Undo(xid, number_at(payload, 9)..number_at(payload, 17)),
+            Running::PAUSE => Running::Pause(number_at(payload, 9)),
+            b'<' => Running::Undo(xid, number_at(payload, 9)),
             b'!' => Running::Abort(xid),
             b'*' => Running::Changes(xid),
             _ => return None,
         })
+    }
+}
+
+/// The parts of a running transaction that a receiver has from an earlier connection.
+#[derive(Debug, PartialEq, Eq)]
+pub struct KeptParts {
+    pub xid: u32,
+    /// From its first change to the record at which the sender resumes.
+    pub positions: Range<u64>,
+}
+
+impl KeptParts {
+    /// The value of `pgaa.parts`, by which a receiver asks for parts.
+    pub fn format_request(kept: &[KeptParts]) -> String {
+        let entry =
+            |it: &KeptParts| format!(",{}:{}:{}", it.xid, it.positions.start, it.positions.end);
+        std::iter::once("1".to_owned())
+            .chain(kept.iter().map(entry))
+            .collect()
+    }
+
+    pub fn parse_request(request: &[u8]) -> Option<Vec<KeptParts>> {
+        let mut entries = str::from_utf8(request).ok()?.split(',');
+        entries.next().filter(|version| *version == "1")?;
+        let parse = |entry: &str| {
+            let (xid, positions) = entry.split_once(':')?;
+            let (start, end) = positions.split_once(':')?;
+            Some(KeptParts {
+                xid: xid.parse().ok()?,
+                positions: start.parse().ok()?..end.parse().ok()?,
+            })
+        };
+        entries.map(parse).collect()
     }
 }
 

@@ -23,3 +23,8 @@ pub fn free_and_total_space(directory: &str) -> Option<(u64, u64)> {
             .then(|| (disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize))
     }
 }
+
+/// The space that no stream may take: the last gigabyte of a disk, or the last twentieth of a small one.
+pub fn reserve_bytes(total: u64) -> u64 {
+    (total / 20).min(1 << 30)
+}

@@ -1,6 +1,7 @@
 //! A connection to another server. The functions are looked up at run time, because it is pglogical that loads libpq.
 
 use super::sockets::{self, READABLE, WRITABLE};
+use std::cell::Cell;
 use std::ffi::{CStr, c_char, c_int, c_void};
 use std::os::fd::RawFd;
 use std::ptr::{null, null_mut};
@@ -35,6 +36,7 @@ functions! {
     is_busy = c"PQisBusy": fn(Handle) -> c_int;
     get_result = c"PQgetResult": fn(Handle) -> Handle;
     result_status = c"PQresultStatus": fn(Handle) -> c_int;
+    error_field = c"PQresultErrorField": fn(Handle, c_int) -> *const c_char;
     clear = c"PQclear": fn(Handle);
     get_copy_data = c"PQgetCopyData": fn(Handle, *mut *mut u8, c_int) -> c_int;
     put_copy_data = c"PQputCopyData": fn(Handle, *const u8, c_int) -> c_int;
@@ -57,8 +59,11 @@ fn find_symbol(name: &CStr) -> Handle {
 /// `PGRES_COPY_BOTH`
 const COPY_BOTH: c_int = 8;
 
-/// A libpq connection. Its errors are libpq's messages.
-pub struct Connection(Handle);
+/// `PG_DIAG_SEVERITY_NONLOCALIZED`
+const SEVERITY: c_int = b'V' as c_int;
+
+/// A libpq connection, and whether a command of it has failed. Its errors are libpq's messages.
+pub struct Connection(Handle, Cell<bool>);
 
 impl Connection {
     /// A `dbname` may be a connection string. Unless it `waits`, [`Connection::poll`] must follow once the socket is writable.
@@ -73,7 +78,10 @@ impl Connection {
             LIBPQ.connect_start
         };
         // SAFETY: both lists end in a null pointer. All functions accept a connection that has failed, or is null.
-        Connection(unsafe { connect(keys.as_ptr(), values.as_ptr(), 1) })
+        Connection(
+            unsafe { connect(keys.as_ptr(), values.as_ptr(), 1) },
+            Cell::new(false),
+        )
     }
 
     /// The caller closes it.
@@ -102,6 +110,11 @@ impl Connection {
         } else {
             text
         }
+    }
+
+    /// Has the server raised an error, other than one that ends the session?
+    pub fn has_raised(&self) -> bool {
+        self.1.get()
     }
 
     pub fn is_open(&self) -> bool {
@@ -151,10 +164,12 @@ impl Connection {
     }
 
     fn result(&self) -> Option<c_int> {
-        // SAFETY: both functions accept a null result.
+        // SAFETY: these functions accept a null result.
         (self.call(LIBPQ.is_busy) == 0).then(|| unsafe {
             let result = (LIBPQ.get_result)(self.0);
             let status = (LIBPQ.result_status)(result);
+            self.1
+                .set(super::copy_bytes((LIBPQ.error_field)(result, SEVERITY)) == b"ERROR");
             (LIBPQ.clear)(result);
             status
         })

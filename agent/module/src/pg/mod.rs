@@ -17,6 +17,7 @@ pub mod pages;
 pub mod parameters;
 pub mod patch;
 mod relation;
+pub mod reorder;
 mod row;
 pub mod scratch;
 mod session;

@@ -8,9 +8,6 @@ use pgrx::{GucContext, GucFlags, GucRegistry, GucSetting};
 /// A spool that keeps up needs this much, and recycles it.
 const ALWAYS_BYTES: u64 = 3 * SEGMENT_BYTES;
 
-/// No spool takes the last gigabyte of the disk, or the last twentieth of a small one.
-const RESERVE_BYTES: u64 = 1 << 30;
-
 static MAX_MB: GucSetting<i32> = GucSetting::<i32>::new(16 << 10);
 
 pub fn install() {
@@ -51,7 +48,7 @@ impl Room {
 
     /// Applying a spool needs about as much space again.
     fn of(bytes: u64, max_bytes: u64, (free, total): (u64, u64)) -> Room {
-        if free < RESERVE_BYTES.min(total / 20) {
+        if free < pg::disk::reserve_bytes(total) {
             Room::DiskFull
         } else if bytes >= max_bytes.min(free) {
             Room::AtBound

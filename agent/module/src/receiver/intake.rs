@@ -1,5 +1,6 @@
 //! Sorts the messages of one connection into transactions. Knows nothing of PostgreSQL.
 
+use super::parts::Parts;
 use crate::mesh::mark::{Mark, Node};
 use crate::mesh::spool::{Dictionary, Spool, Transaction};
 use crate::mesh::wire::{self, ConfirmationLevel, Running, Subject};
@@ -9,16 +10,16 @@ use std::io::{Error, Result};
 /// The positions of other nodes that transactions depend on.
 pub type Causes = BTreeMap<Node, u64>;
 
-/// Where the end of the commit record is in pglogical's `COMMIT`.
+/// Where the start of the commit record is in pglogical's `BEGIN`, and its end in `COMMIT`.
+const COMMIT_START_AT: usize = 2;
 const COMMIT_END_AT: usize = 10;
 
 #[derive(Default)]
 pub struct Intake {
     tables: Dictionary,
-    /// The transaction that the next change belongs to, with its ID if it is still running.
-    open: Option<(Option<u32>, Transaction)>,
+    /// The committed transaction that is arriving, with the start of its commit record.
+    open: Option<(u64, Transaction)>,
     open_causes: Causes,
-    running: BTreeMap<u32, Transaction>,
     /// How far this connection has relayed other nodes.
     relayed: Causes,
     /// The caller takes no further message until this node has these.
@@ -37,19 +38,28 @@ fn unexpected_message() -> Error {
 }
 
 impl Intake {
-    pub fn take(&mut self, message: &[u8], spool: &mut Spool) -> Result<()> {
+    pub fn take(&mut self, message: &[u8], spool: &mut Spool, parts: &mut Parts) -> Result<()> {
         let payload = wire::payload(message);
         if let Subject::Description(table) = Subject::of(message) {
             self.tables.note(table, message);
             return Ok(());
         } else if let Some(step) = Running::parse(payload) {
-            return self.follow(step, spool).ok_or_else(unexpected_message);
+            return self
+                .follow(step, spool, parts)
+                .ok_or_else(unexpected_message)?;
+        } else if let Some(running) = parts.current().filter(|_| !payload.is_empty()) {
+            return running.add(message, &self.tables, spool.directory());
         }
         match payload.first() {
-            None => return self.take_control(message, spool),
+            None => return self.take_control(message, spool, parts.current().is_some()),
             // pglogical's greeting only repeats what the subscriber has asked for.
             Some(b'S') => return Ok(()),
-            Some(b'B') => self.open = Some((None, Transaction::default())),
+            Some(b'B') => {
+                self.open = Some((
+                    wire::number_at(payload, COMMIT_START_AT),
+                    Transaction::default(),
+                ))
+            }
             Some(_) => {}
         }
         let (_, transaction) = self.open.as_mut().ok_or_else(unexpected_message)?;
@@ -66,11 +76,13 @@ impl Intake {
         Ok(())
     }
 
-    fn take_control(&mut self, message: &[u8], spool: &mut Spool) -> Result<()> {
+    fn take_control(&mut self, message: &[u8], spool: &mut Spool, is_in_part: bool) -> Result<()> {
         self.demand = ConfirmationLevel::parse(message).or(self.demand);
         self.is_reply_requested |= matches!(message, [b'k', .., 1]);
         match wire::parse_keepalive(message) {
-            Some((position, _)) if self.open.is_none() => self.commit(position, spool),
+            Some((position, _)) if self.open.is_none() && !is_in_part => {
+                self.commit(position, spool)
+            }
             _ => Ok(()),
         }
     }
@@ -93,37 +105,33 @@ impl Intake {
         Ok(())
     }
 
-    fn follow(&mut self, step: Running, spool: &mut Spool) -> Option<()> {
+    /// `None` if the step doesn't fit.
+    fn follow(
+        &mut self,
+        step: Running,
+        spool: &mut Spool,
+        parts: &mut Parts,
+    ) -> Option<Result<()>> {
         match step {
-            Running::Resume(xid) => {
-                self.open = Some((Some(xid), self.running.remove(&xid).unwrap_or_default()))
-            }
-            Running::Pause => {
-                let (xid, transaction) = self.open.take()?;
-                self.running.insert(xid?, transaction);
-            }
-            Running::Undo(xid, positions) => self.running.get_mut(&xid)?.undo(positions),
-            Running::Abort(xid) => spool.abandon(self.running.remove(&xid)?),
-            Running::Changes(xid) => self.open.as_mut()?.1.adopt(self.running.remove(&xid)?),
+            Running::Resume(xid) => parts.begin_part(xid),
+            Running::Pause(boundary) => parts.end_part(boundary)?,
+            Running::Undo(xid, position) => return Some(parts.get(xid)?.truncate(position)),
+            Running::Abort(xid) => spool.abandon(parts.remove(xid)?),
+            Running::Changes(xid) => self.open.as_mut()?.1.adopt(parts.remove(xid)?),
         }
-        Some(())
+        Some(Ok(()))
     }
 
-    /// The disk space of the uncommitted transactions.
-    pub fn uncommitted_bytes(&self) -> u64 {
-        self.running
-            .values()
-            .chain(self.open.iter().map(|it| &it.1))
-            .map(Transaction::spilled_bytes)
-            .sum()
+    /// The commit position and the disk space of the committed transaction that is arriving.
+    pub fn arriving(&self) -> Option<(u64, u64)> {
+        self.open
+            .as_ref()
+            .map(|(commit, it)| (*commit, it.spilled_bytes()))
     }
 
-    /// The next connection sends them again.
+    /// The next connection sends that transaction again.
     pub fn abandon(self, spool: &mut Spool) {
-        self.running
-            .into_values()
-            .chain(self.open.map(|it| it.1))
-            .for_each(|it| spool.abandon(it));
+        spool.abandon(self.open.unwrap_or_default().1);
     }
 }
 

@@ -6,6 +6,7 @@ mod bound;
 mod feed;
 mod intake;
 mod main_loop;
+mod parts;
 mod upstream;
 
 use crate::mesh::spool::Spool;

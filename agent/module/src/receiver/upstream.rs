@@ -1,6 +1,7 @@
 //! One connection to the provider: what is read from it, and what is confirmed to it.
 
 use super::intake::{Causes, Intake};
+use super::parts::Parts;
 use crate::mesh::mark::Node;
 use crate::mesh::progress;
 use crate::mesh::spool::Spool;
@@ -11,6 +12,7 @@ use crate::pg::libpq::Connection;
 use crate::pg::sockets::{self, Interest, READABLE, WRITABLE};
 use std::collections::VecDeque;
 use std::ffi::CString;
+use std::io::ErrorKind;
 
 /// As pglogical's `connect_timeout`.
 const CONNECT_MAX_US: u64 = 30_000_000;
@@ -37,6 +39,8 @@ pub struct Upstream {
     phase: Phase,
     pub generation: u64,
     pub intake: Intake,
+    /// Why the intake has refused a message.
+    refusal: Option<ErrorKind>,
     /// Where the slot began, if the provider says so.
     pub slot_start: Option<u64>,
     /// Has libpq perhaps read more than was taken?
@@ -65,9 +69,9 @@ fn starting_at(command: &[u8], position: u64) -> Option<CString> {
 }
 
 impl Upstream {
-    pub fn connect(stream: &Stream, position: u64, now: u64) -> Option<Upstream> {
+    pub fn connect(stream: &Stream, position: u64, parts: &Parts, now: u64) -> Option<Upstream> {
         let (dsn, name) = (
-            stream.source.connection_string(true)?,
+            stream.source.connection_string(Some(&parts.kept()))?,
             CString::new(stream.source.name.get()).ok()?,
         );
         let parameters = [
@@ -85,6 +89,7 @@ impl Upstream {
             connection: Connection::open(&parameters, false),
             generation: stream.generation,
             intake: Intake::default(),
+            refusal: None,
             slot_start: None,
             has_more: false,
             heard_at: now,
@@ -97,6 +102,18 @@ impl Upstream {
 
     pub fn is_streaming(&self) -> bool {
         matches!(self.phase, Phase::Streaming)
+    }
+
+    /// Has the content of the stream ended it, on either side?
+    pub fn has_failed(&self) -> bool {
+        self.is_streaming() && self.connection.has_raised() || self.refusal.is_some()
+    }
+
+    pub fn has_filled_disk(&self) -> bool {
+        matches!(
+            self.refusal,
+            Some(ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
+        )
     }
 
     /// The commits of an older module expect to be visible when they are confirmed.
@@ -162,7 +179,13 @@ impl Upstream {
 
     /// Appends what has arrived to the spool. It stops at a transaction whose causes this node lacks, so all that is in the
     /// spools can be applied without any other node.
-    pub fn read(&mut self, spool: &mut Spool, has_room: bool, now: u64) -> Result<(), String> {
+    pub fn read(
+        &mut self,
+        spool: &mut Spool,
+        parts: &mut Parts,
+        has_room: bool,
+        now: u64,
+    ) -> Result<(), String> {
         self.start(now)
             .map_err(|error| format!("could not connect to the provider: {error}"))?;
         let (mut bytes, mut has_consumed) = (0, false);
@@ -189,7 +212,8 @@ impl Upstream {
                     Some(start) => check_start(self.id, *self.slot_start.insert(start), spool),
                     None => self
                         .intake
-                        .take(message, spool)
+                        .take(message, spool, parts)
+                        .inspect_err(|error| self.refusal = Some(error.kind()))
                         .map_err(super::unwritable_message),
                 }
             })?;

@@ -107,14 +107,10 @@ fn take_start_message() -> Option<Vec<u8>> {
 impl Stream {
     /// The message that says what commits wait for, if that has changed.
     fn new_demand(&mut self) -> Option<Vec<u8>> {
-        // An administrator may have named the subscriber in `synchronous_standby_names`.
-        // SAFETY: only this process writes its `WalSnd`.
-        let is_named =
-            unsafe { pg_sys::MyWalSnd.as_ref() }.is_some_and(|it| it.sync_standby_priority > 0);
         let awaits_apply = self.demand == Some(ConfirmationLevel::SometimesApplied)
             || self.commit.is_some_and(|it| it.awaits_apply);
         let demand = match confirm::current_mode() {
-            Confirm::Off if !is_named => ConfirmationLevel::Nothing,
+            Confirm::Off if !super::is_named_standby() => ConfirmationLevel::Nothing,
             Confirm::Stored if awaits_apply => ConfirmationLevel::SometimesApplied,
             Confirm::Stored => ConfirmationLevel::Stored,
             Confirm::Off | Confirm::Applied => ConfirmationLevel::Applied,

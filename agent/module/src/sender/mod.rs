@@ -8,6 +8,7 @@ pub mod key_columns;
 mod lag;
 mod ledger;
 mod marks;
+mod memory;
 mod messages;
 mod pace;
 mod read_ahead;
@@ -15,6 +16,7 @@ mod records;
 mod running;
 mod sequences;
 pub mod shutdown;
+pub mod streaming;
 mod truncate;
 mod version;
 
@@ -39,6 +41,12 @@ pub fn install() {
         marks::install(Ledger::new(nodes, &request));
         records::install(others);
     }
+}
+
+/// Does `synchronous_standby_names` name the subscriber? An administrator may have set that.
+fn is_named_standby() -> bool {
+    // SAFETY: only this process writes its `WalSnd`.
+    unsafe { pg_sys::MyWalSnd.as_ref() }.is_some_and(|it| it.sync_standby_priority > 0)
 }
 
 /// Adds one of pglogical's messages to the stream.

@@ -1,17 +1,20 @@
 //! Reads the WAL records that the marks rest on, and lets the transactions of relayed authors pass pglogical's filter.
 
 use super::marks::STREAM;
-use super::{messages, pace, running, sequences, truncate};
+use super::{memory, messages, pace, running, sequences, streaming, truncate};
 use crate::mesh::mark;
 use crate::mesh::origins::Origin;
 use crate::mesh::record::Record;
 use crate::pg;
+use crate::pg::reorder::ReorderBuffer;
 use pgrx::pg_guard;
 use pgrx::pg_sys::{self, LogicalDecodingContext, RmgrIds, XLogRecordBuffer};
 use std::cell::{Cell, RefCell};
 
 /// The resource managers whose decoding is wrapped.
-const WRAPPED: [RmgrIds::Type; 5] = [
+const WRAPPED: [RmgrIds::Type; 7] = [
+    RmgrIds::RM_HEAP_ID,
+    RmgrIds::RM_HEAP2_ID,
     RmgrIds::RM_SEQ_ID,
     RmgrIds::RM_XLOG_ID,
     RmgrIds::RM_XACT_ID,
@@ -67,17 +70,25 @@ unsafe extern "C-unwind" fn decode_hook(
 unsafe extern "C-unwind" fn before_decode(context: *mut LogicalDecodingContext) -> bool {
     // A transaction that is sent begins after a record of running transactions, or after a shutdown.
     // SAFETY: the caller's promise.
-    let current = unsafe {
+    let (current, buffer) = unsafe {
         start_filtering(context);
-        Record::of(context)
+        let (current, buffer) = (Record::of(context), ReorderBuffer::of(context));
+        (*context).streaming = streaming::precede_record();
+        if matches!(
+            current.manager(),
+            RmgrIds::RM_HEAP_ID | RmgrIds::RM_HEAP2_ID | RmgrIds::RM_LOGICALMSG_ID
+        ) {
+            memory::adjust_limit(buffer);
+            (*context).streaming = streaming::precede_change(buffer, current);
+        }
+        (current, buffer)
     };
     if let Some(commit) = current.commit() {
         seed_last_commits(commit.xid, &[]);
         // SAFETY: the record isn't used any more.
         pace::note_commit(unsafe { &mut *(*context).reader });
         STREAM.with_borrow_mut(|stream| (stream.commit, stream.is_sent) = (Some(commit), false));
-        // SAFETY: the caller's promise.
-        unsafe { running::precede_commit(context, &commit) };
+        running::precede_commit(buffer, &commit);
         return true;
     }
     let record = current.decoded();
@@ -85,6 +96,8 @@ unsafe extern "C-unwind" fn before_decode(context: *mut LogicalDecodingContext) 
     match current.manager() {
         RmgrIds::RM_XACT_ID if kind & pg_sys::XLOG_XACT_OPMASK == pg_sys::XLOG_XACT_ABORT => {
             STREAM.with_borrow_mut(|stream| stream.ledger.note_abort(current.xid()));
+            // SAFETY: the caller's promise.
+            unsafe { running::send_aborts(context, |xid| xid == current.xid()) };
         }
         RmgrIds::RM_LOGICALMSG_ID if record.record_origin != 0 => note_message(current),
         // SAFETY: the data has this length.
@@ -100,6 +113,9 @@ unsafe extern "C-unwind" fn before_decode(context: *mut LogicalDecodingContext) 
             let running = &*record.main_data.cast::<pg_sys::xl_running_xacts>();
             let count = (running.xcnt + running.subxcnt) as usize;
             seed_last_commits(running.nextXid.into(), running.xids.as_slice(count));
+            // A crash leaves no record of its rollbacks.
+            let oldest = running.oldestRunningXid.into();
+            running::send_aborts(context, |xid| xid.wrapping_sub(oldest).cast_signed() < 0);
         },
         _ => {}
     }
@@ -108,11 +124,10 @@ unsafe extern "C-unwind" fn before_decode(context: *mut LogicalDecodingContext) 
 
 #[pg_guard]
 extern "C-unwind" fn after_commit() {
-    STREAM.with_borrow_mut(|stream| {
-        if let Some(commit) = stream.commit.take() {
-            stream.ledger.note_commit(&commit, stream.is_sent);
-        }
-    });
+    if let Some(commit) = STREAM.with_borrow_mut(|stream| stream.commit.take()) {
+        running::follow_commit(&commit);
+        STREAM.with_borrow_mut(|stream| stream.ledger.note_commit(&commit, stream.is_sent));
+    }
 }
 
 fn note_message(record: Record) {
@@ -174,7 +189,7 @@ unsafe fn start_filtering(context: *mut LogicalDecodingContext) {
         messages::install(&mut (*context).callbacks);
         truncate::install(&mut (*context).callbacks);
         sequences::install(&mut (*context).callbacks);
-        running::install(&mut *context);
+        streaming::install(&mut *context);
         NEXT_FILTER = (*context)
             .callbacks
             .filter_by_origin_cb
@@ -198,9 +213,5 @@ unsafe extern "C-unwind" fn origin_filter_hook(
     });
     // SAFETY: passes the call on. This frame owns nothing, and nothing in it panics.
     let next = || unsafe { NEXT_FILTER.is_some_and(|next| next(context, origin)) };
-    let is_unwanted = passes.map_or_else(next, |passes| !passes);
-    match STREAM.with_borrow(|stream| stream.commit) {
-        Some(commit) => running::may_drop(commit.xid, is_unwanted),
-        None => is_unwanted,
-    }
+    streaming::is_received() || passes.map_or_else(next, |passes| !passes)
 }

@@ -48,7 +48,12 @@ unsafe extern "C-unwind" fn on_change(
             && !(is_special && is_replaced(decoded))
         {
             version::announce_version(context, table);
-            send_or_report(next, decoded);
+            // Within a part, streaming itself may be the cause of an error.
+            if super::running::is_in_part() {
+                next(context, transaction, decoded.table, change);
+            } else {
+                send_or_report(next, decoded);
+            }
         }
     }
 }

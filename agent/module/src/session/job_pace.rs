@@ -83,7 +83,11 @@ fn sent_position() -> Option<u64> {
             .filter(|it| {
                 it.pid != 0
                     && it.sync_standby_priority > 0
-                    && it.state == pg_sys::WalSndState::WALSNDSTATE_STREAMING
+                    && matches!(
+                        it.state,
+                        pg_sys::WalSndState::WALSNDSTATE_CATCHUP
+                            | pg_sys::WalSndState::WALSNDSTATE_STREAMING
+                    )
             })
             .map(|it| it.sentPtr)
             .collect();

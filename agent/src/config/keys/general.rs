@@ -407,6 +407,17 @@ pub(super) const KEYS: &[ConfigKey] = &[
          node waits.",
     ),
     define_key(
+        "durability.streaming_kb",
+        KeyKind::Integer {
+            min: 0,
+            max: 1 << 20,
+        },
+        Default::Integer(4 << 10),
+        "4096",
+        "While commits wait for copies, a large transaction is sent in parts of this size as it runs, in KiB (at least 64). \
+         With 0 it is sent at its commit, and later commits wait for that.",
+    ),
+    define_key(
         "durability.sites",
         KeyKind::Integer { min: 1, max: 2 },
         Default::Integer(1),

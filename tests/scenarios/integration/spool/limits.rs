@@ -9,6 +9,7 @@ use anyhow::{Result, ensure};
 use pgaa_harness::answers::await_answer;
 use pgaa_harness::disk::SmallDisk;
 use pgaa_harness::scenario::play_unstarted;
+use pgaa_harness::session::Session;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 
@@ -43,19 +44,31 @@ fn on_a_full_disk_nothing_is_lost() -> Result<()> {
     play_unstarted(2, |cluster| {
         let disk = SmallDisk::mount(&cluster.nodes()[1].data_directory().join("pgaa_spool"), 6)?;
         let [a, b] = start(cluster, "")?;
+        let locks = block_workers(a, &[b])?;
         let expected = fill(a, 1, 25_000)?;
-        cluster.eventually(crate::RECOVERY_MAX, "status has the error", |_| {
-            let findings = b.status()?.findings;
-            ensure!(
-                findings.iter().any(|it| it.text.contains("No space left")),
-                "{findings:?}"
-            );
-            Ok(())
-        })?;
-        disk.remount("size=20m")?;
         await_finding(cluster, b, "spool_full", "a waits")?;
-        disk.remount("size=100m")?;
+        disk.remount("size=20m")?;
+        drop(locks);
         await_answer(cluster, &[b], COUNT, &expected)?;
+        await_ok(cluster, &[a, b])
+    })
+}
+
+#[test]
+fn a_job_that_exceeds_the_spools_disk_holds_up_nothing() -> Result<()> {
+    play_unstarted(2, |cluster| {
+        let _disk = SmallDisk::mount(&cluster.nodes()[1].data_directory().join("pgaa_spool"), 20)?;
+        let [a, b] = start(cluster, STORED)?;
+        let job = Session::open(a)?;
+        for (end, expected) in [("rollback", "0|"), ("commit", "30000|450015000")] {
+            job.query(
+                "begin; insert into item select generate_series(1, 30000), repeat('x', 1000)",
+            )?;
+            a.application_sql("insert into blocker default values")?;
+            job.query(end)?;
+            await_answer(cluster, &[b], COUNT, expected)?;
+            await_megabytes(cluster, b, "", 0..5)?;
+        }
         await_ok(cluster, &[a, b])
     })
 }

@@ -23,7 +23,7 @@ fn small_transactions_pass_a_large_one_which_is_applied_whole() -> Result<()> {
         a.application_sql("insert into item values (1)")?;
         await_megabytes(cluster, b, ".partial", 14..25)?;
         await_answer(cluster, &[b], COUNT, "1|1")?;
-        // The next connection sends the parts again.
+        // The next connection sends each at its commit.
         b.kill9_postmaster()?;
         b.start_postgres()?;
         a.application_sql("update item set body = 'small' where id = 1")?;
@@ -40,10 +40,53 @@ fn small_transactions_pass_a_large_one_which_is_applied_whole() -> Result<()> {
     })
 }
 
+#[test]
+fn a_new_sender_resumes_and_a_rollback_frees_its_space() -> Result<()> {
+    play_with(STORED, |cluster, [a, b]| {
+        let job = Session::open(a)?;
+        job.query(&format!(
+            "begin; {}; savepoint s; {}; {}",
+            batch(1),
+            batch(10_000),
+            batch(20_000)
+        ))?;
+        let commit_another = || a.application_sql("insert into blocker default values");
+        commit_another()?;
+        await_megabytes(cluster, b, ".partial", 10..17)?;
+        let parts = super::files(b, ".partial")?;
+        a.sql("select pg_terminate_backend(pid, 30000) from pg_stat_replication")?;
+        commit_another()?;
+        ensure!(super::files(b, ".partial")? == parts);
+        job.query("rollback to s")?;
+        commit_another()?;
+        await_megabytes(cluster, b, ".partial", 4..6)?;
+        job.query("insert into item values (0); commit")?;
+        await_answer(cluster, &[a, b], COUNT, "3001|4501500")
+    })
+}
+
+#[test]
+fn nothing_is_streamed_or_spilled_for_a_loop_unless_commits_wait_and_the_setting_allows_it()
+-> Result<()> {
+    for settings in [String::new(), format!("{STORED}streaming_kb = 0\n")] {
+        play_with(
+            &format!("{settings}[parameters]\nlogical_decoding_work_mem = \"4MB\"\n"),
+            |cluster, [a, b]| {
+                a.application_sql("do $$ begin for i in 1..10000 loop
+                begin insert into item values (i, repeat('x', 1000)); exception when unique_violation then null; end; end loop; end $$")?;
+                await_answer(cluster, &[b], COUNT, "10000|50005000")?;
+                ensure!(a.sql("select stream_count, spill_count from pg_stat_replication_slots where slot_name like 'pgl%'")? == "0|0");
+                Ok(())
+            },
+        )?;
+    }
+    Ok(())
+}
+
 /// The author's own rows are the right ones. The third node gets them relayed in odd seeds.
 #[test]
 fn savepoints_and_migrations_within_them_have_the_authors_result() -> Result<()> {
-    play_with("", |cluster, [a, b, c]| {
+    play_with(STORED, |cluster, [a, b, c]| {
         let session = Session::open(a)?;
         for seed in crate::judge::seeds(0..4)? {
             let statements = random_transaction(seed);

@@ -98,8 +98,10 @@ unsafe extern "C-unwind" fn connect_hook(keys: Strings, values: Strings, expands
         return unsafe { (LIBPQ.connect)(keys, values, expands) };
     };
     let has_backlog = stream.stored.end > progress::visible_position(stream.id.origin);
+    if stream.is_at_oversized() && !has_backlog {
+        super::oversized::begin_bypass(stream.id);
     // Only a receiver reads a spool. The second attempt is for one that was just ending.
-    if (has_backlog || stream.receiver != 0 || has_room())
+    } else if (has_backlog || stream.receiver != 0 || has_room())
         && let Some(connection) = to_receiver(stream.id).or_else(|| to_receiver(stream.id))
     {
         return connection.into_raw();
@@ -160,7 +162,7 @@ fn dial_receiver(receiver: i32, socket: u64) -> Option<Connection> {
 ///
 /// The keys must end in a null pointer, and each must have a value or a null pointer.
 unsafe fn to_provider(source: &Source, keys: Strings, values: Strings) -> Connection {
-    let dsn = source.connection_string(false);
+    let dsn = source.connection_string(None);
     // SAFETY: the caller's promise.
     let given = (0..).map_while(|index| unsafe {
         Some((

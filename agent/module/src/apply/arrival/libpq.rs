@@ -32,6 +32,7 @@ unsafe extern "C-unwind" fn next_message(
         length
     };
     if length > 0 {
+        super::oversized::precede_message(length as usize);
         deadlock::start_timer();
         // SAFETY: libpq has returned so many bytes.
         let message = unsafe { std::slice::from_raw_parts_mut(*buffer, length as usize) };

@@ -8,6 +8,7 @@ mod late_commit;
 mod libpq;
 mod look_ahead;
 mod messages;
+mod oversized;
 pub mod protocol;
 pub mod route;
 mod unreadable;

@@ -4,7 +4,7 @@
 
 use crc32fast::Hasher;
 use std::fs::File;
-use std::io::{BufReader, Read, Result, Take};
+use std::io::{BufReader, Read, Result, Seek, SeekFrom, Take};
 use std::path::Path;
 
 const HEADER_BYTES: u64 = 8;
@@ -33,7 +33,7 @@ impl Chain {
     }
 }
 
-/// Reads a file from its start.
+/// Reads a file's frames in their order.
 pub struct Frames {
     file: BufReader<Take<File>>,
     limit: u64,
@@ -44,10 +44,17 @@ pub struct Frames {
 
 impl Frames {
     pub fn open(path: &Path, chain: Chain) -> Result<Frames> {
+        Frames::open_at(path, 0, chain)
+    }
+
+    /// A frame must begin at `offset`.
+    pub fn open_at(path: &Path, offset: u64, chain: Chain) -> Result<Frames> {
+        let mut file = File::open(path)?;
+        file.seek(SeekFrom::Start(offset))?;
         Ok(Frames {
-            file: BufReader::with_capacity(READ_BYTES, File::open(path)?.take(0)),
-            limit: 0,
-            offset: 0,
+            file: BufReader::with_capacity(READ_BYTES, file.take(0)),
+            limit: offset,
+            offset,
             chain,
         })
     }

@@ -19,7 +19,7 @@ use std::collections::VecDeque;
 use std::fs::{self, File};
 use std::io::Result;
 use std::os::unix::fs::FileExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// A segment ends with the write that takes it beyond this size.
 pub const SEGMENT_BYTES: u64 = 4 << 20;
@@ -198,12 +198,23 @@ impl Spool {
             self.garbage.push(self.directory.large_path(end));
         }
         if let Some(path) = self.garbage.pop() {
-            let file = File::options().write(true).open(&path)?;
-            match file.metadata()?.len().checked_sub(SHRINK_BYTES) {
-                Some(rest) => file.set_len(rest).map(|()| self.garbage.push(path))?,
-                None => fs::remove_file(path)?,
+            if shrink_file(&path, 0)? {
+                self.garbage.push(path);
+            } else {
+                fs::remove_file(path)?;
             }
         }
         Ok(!self.garbage.is_empty())
     }
+}
+
+/// Takes one step towards this size. Returns whether more are needed.
+fn shrink_file(path: &Path, bytes: u64) -> Result<bool> {
+    let file = File::options().write(true).open(path)?;
+    let rest = file
+        .metadata()?
+        .len()
+        .saturating_sub(SHRINK_BYTES)
+        .max(bytes);
+    file.set_len(rest).map(|()| rest > bytes)
 }

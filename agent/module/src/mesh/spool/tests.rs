@@ -23,7 +23,14 @@ impl Fixture {
 
     /// A transaction with a row of 10 kB at each of these positions.
     fn rows(&self, positions: impl IntoIterator<Item = u64>) -> Result<Transaction> {
-        let mut transaction = Transaction::default();
+        self.extended(Transaction::default(), positions)
+    }
+
+    fn extended(
+        &self,
+        mut transaction: Transaction,
+        positions: impl IntoIterator<Item = u64>,
+    ) -> Result<Transaction> {
         for position in positions {
             let mut row = wire::data_message(&[b"I\0", &TABLE.to_be_bytes(), &[7; 10_000]]);
             row[1..9].copy_from_slice(&position.to_be_bytes());
@@ -93,10 +100,15 @@ fn what_follows_a_torn_frame_never_returns() -> Result<()> {
 #[test]
 fn a_large_transaction_follows_those_that_passed_it_without_its_rollbacks() -> Result<()> {
     let mut it = Fixture::new("large")?;
-    let (mut changes, _unfinished) = (it.rows(1..=200)?, it.rows(1..=200)?);
-    [20..30, 1..100, 150..200, 160..200]
-        .into_iter()
-        .for_each(|range| changes.undo(range));
+    let (mut changes, _unfinished) = (it.rows(1..100)?, it.rows(1..=200)?);
+    for (savepoints, next) in [([90, 1], 100..200), ([150, 160], 200..201)] {
+        savepoints
+            .into_iter()
+            .try_for_each(|position| changes.truncate(position))?;
+        while changes.shrink() {}
+        changes = it.extended(changes, next)?;
+    }
+    assert_eq!(changes.first_position(), Some(100));
     it.commit_each([300])?;
     let mut commit = it.rows([0])?;
     commit.adopt(changes);
@@ -112,5 +124,19 @@ fn a_large_transaction_follows_those_that_passed_it_without_its_rollbacks() -> R
         fs::read_dir(it.directory.large_path(0).with_file_name(""))?.count(),
         1
     );
+    Ok(())
+}
+
+#[test]
+fn the_rollbacks_in_a_frame_of_0_4_0_are_skipped() -> Result<()> {
+    let mut it = Fixture::new("undone")?;
+    let (rows, end) = (it.rows(1..=5)?, Extent { end: 9, commit: 0 }.to_bytes());
+    let head = [0, 0, 1, 2, 4].map(u64::to_be_bytes).concat();
+    let frame = [&end, &head[..], rows.tail()].concat();
+    let header = it.spool.chain.header(&[&frame]);
+    it.spool
+        .file
+        .write_all_at(&[&header, &frame[..]].concat(), 0)?;
+    assert_eq!((it.restart()?, it.read_after(0)?), (9, vec![1, 4, 5]));
     Ok(())
 }

@@ -2,13 +2,14 @@
 //!
 //! A stream describes each table only once, but a worker may begin at any transaction. So each gets its own descriptions.
 
-use super::Directory;
-use super::frame::Chain;
+use super::frame::{Chain, Frames};
+use super::{Directory, shrink_file};
 use crate::mesh::wire::{self, Subject};
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{Result, Write};
+use std::io::{ErrorKind, Result};
 use std::ops::Range;
+use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -39,6 +40,18 @@ struct Spill {
     path: PathBuf,
     chain: Chain,
     bytes: u64,
+    frames: Vec<SpilledFrame>,
+    /// May the file be longer than `bytes`?
+    has_excess: bool,
+}
+
+#[derive(Clone, Copy)]
+struct SpilledFrame {
+    offset: u64,
+    /// The checksum before it.
+    chain: Chain,
+    /// All its changes are before this position.
+    end: u64,
 }
 
 /// A transaction, whose messages are `opening`, those in `spill`, and `tail`.
@@ -48,8 +61,8 @@ pub struct Transaction {
     spill: Option<Spill>,
     tail: Vec<u8>,
     described: Dictionary,
-    /// The positions of the changes that were rolled back to a savepoint, in ascending order.
-    undone: Vec<Range<u64>>,
+    /// From its first change to beyond its last.
+    positions: Range<u64>,
     pub has_rows: bool,
     /// See [`super::Extent::commit`].
     pub advances_origin: bool,
@@ -58,6 +71,7 @@ pub struct Transaction {
 /// The start of a transaction's frame.
 pub(super) struct Head<'a> {
     pub spilled_bytes: u64,
+    /// The positions of the changes that were rolled back to a savepoint, in ascending order. Only 0.4.0 has written any.
     pub undone: Vec<Range<u64>>,
     pub opening: &'a [u8],
 }
@@ -94,6 +108,9 @@ impl Transaction {
             self.describe(wire::VERSION_TABLE, tables);
             self.describe(table, tables);
         }
+        if let Some(position) = wire::change_position(message) {
+            self.positions = self.first_position().unwrap_or(position)..position + 1;
+        }
         wire::push_copy_data(&mut self.tail, message);
         if self.tail.len() >= SPILL_BYTES {
             self.write(directory)?;
@@ -114,12 +131,45 @@ impl Transaction {
         }
     }
 
-    /// Takes back the changes at these positions, which are its latest.
-    pub fn undo(&mut self, mut range: Range<u64>) {
-        while let Some(inner) = self.undone.pop_if(|it| it.end >= range.start) {
-            range.start = range.start.min(inner.start);
+    pub fn first_position(&self) -> Option<u64> {
+        self.positions.clone().next()
+    }
+
+    /// Takes back the changes from this position on. [`Transaction::shrink`] frees their space.
+    pub fn truncate(&mut self, position: u64) -> Result<()> {
+        if position >= self.positions.end {
+            return Ok(());
         }
-        self.undone.push(range);
+        (self.positions.end, self.described) = (position, Dictionary::default());
+        if let Some(spill) = &mut self.spill {
+            let kept = spill.frames.partition_point(|it| it.end <= position);
+            if let Some(first) = spill.frames.drain(kept..).next() {
+                self.tail = Frames::open_at(&spill.path, first.offset, first.chain)?
+                    .next(spill.bytes)?
+                    .ok_or(ErrorKind::InvalidData)?;
+                (spill.bytes, spill.chain, spill.has_excess) = (first.offset, first.chain, true);
+            }
+        }
+        let (mut rest, mut kept) = (&self.tail[..], 0);
+        while wire::split_message(&mut rest)
+            .is_some_and(|(_, it)| wire::change_position(it) < Some(position))
+        {
+            kept = self.tail.len() - rest.len();
+        }
+        self.tail.truncate(kept);
+        Ok(())
+    }
+
+    /// Returns whether more is to be freed.
+    pub fn shrink(&mut self) -> bool {
+        self.spill
+            .as_mut()
+            .filter(|it| it.has_excess)
+            .is_some_and(|spill| {
+                // Nobody reads the excess, so a failure only wastes space.
+                spill.has_excess = shrink_file(&spill.path, spill.bytes).unwrap_or(false);
+                spill.has_excess
+            })
     }
 
     /// Continues with the changes that have travelled ahead of the commit.
@@ -143,14 +193,23 @@ impl Transaction {
             path: directory.partial_path(NUMBER.fetch_add(1, Relaxed)),
             chain: Chain::new(0),
             bytes: 0,
+            frames: Vec::new(),
+            has_excess: false,
         });
-        let mut file = File::options()
-            .append(true)
+        let file = File::options()
+            .write(true)
             .create(true)
+            .truncate(false)
             .open(&spill.path)?;
-        let (header, before) = (spill.chain.header(&[&self.tail]), spill.bytes);
-        file.write_all(&header)?;
-        file.write_all(&self.tail)?;
+        let (mut chain, before) = (spill.chain, spill.bytes);
+        let header = chain.header(&[&self.tail]);
+        file.write_all_at(&header, before)?;
+        file.write_all_at(&self.tail, before + header.len() as u64)?;
+        spill.frames.push(SpilledFrame {
+            offset: before,
+            chain: std::mem::replace(&mut spill.chain, chain),
+            end: self.positions.end,
+        });
         spill.bytes += (header.len() + self.tail.len()) as u64;
         if spill.bytes / SYNC_BYTES > before / SYNC_BYTES {
             directory.sync(&file);
@@ -162,19 +221,16 @@ impl Transaction {
 
     /// Puts its file on disk, and returns its [`Head`].
     pub(super) fn seal(&mut self, directory: &Directory, end: u64) -> Result<Vec<u8>> {
+        // A file without frames would never be released.
+        if self.spill.as_ref().is_some_and(|it| it.bytes == 0) {
+            self.write(directory)?;
+        }
         if let Some(spill) = &self.spill {
             directory.sync(&File::open(&spill.path)?);
             directory.rename(&spill.path, &directory.large_path(end))?;
         }
-        let sizes = [
-            self.spilled_bytes(),
-            self.opening.len() as u64,
-            self.undone.len() as u64,
-        ];
-        let numbers = sizes
+        Ok([self.spilled_bytes(), self.opening.len() as u64, 0]
             .into_iter()
-            .chain(self.undone.iter().flat_map(|it| [it.start, it.end]));
-        Ok(numbers
             .flat_map(u64::to_be_bytes)
             .chain(self.opening.drain(..))
             .collect())

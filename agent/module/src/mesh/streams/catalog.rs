@@ -188,7 +188,10 @@ fn describe_stream(stream: &Stream) -> Json {
             json::plain(stream.stored.end > progress::visible_position(stream.id.origin)),
         ),
         ("unread_bytes", json::plain(reception.unread_bytes)),
-        ("is_full", json::plain(reception.is_full)),
+        (
+            "is_full",
+            json::plain(reception.is_full || stream.is_at_oversized()),
+        ),
     ])
 }
 

@@ -5,6 +5,7 @@ pub mod catalog;
 use super::mark::{self, Node};
 use super::{position_file, progress};
 use crate::mesh::spool::{Directory, Extent};
+use crate::mesh::wire::KeptParts;
 use crate::pg;
 use pgrx::{PGRXSharedMemory, PgLwLock, pg_guard, pg_shmem_init, pg_sys};
 use std::ffi::CString;
@@ -126,6 +127,8 @@ pub struct Stream {
     pub requested: Option<Inline<Node, STREAMS_MAX>>,
     /// The worker has found that its next transaction depends on this position, which no spool has.
     pub lost_cause: Option<(Node, u64)>,
+    /// Where the commit record of the last transaction begins that the spool's disk couldn't hold.
+    pub oversized: Option<u64>,
     pub stored: Extent,
     /// The position up to which the spool is on disk.
     pub synced: u64,
@@ -133,6 +136,12 @@ pub struct Stream {
 }
 
 impl Stream {
+    /// Must the worker read the next transaction from the provider itself?
+    pub fn is_at_oversized(&self) -> bool {
+        self.oversized
+            .is_some_and(|commit| commit >= progress::visible_position(self.id.origin))
+    }
+
     pub fn wake_receiver(&self) {
         if self.receiver != 0 {
             // SAFETY: the process removes its ID before it exits. This signal only sets its latch.
@@ -198,7 +207,8 @@ pub fn missing_origin(node: Node, position: u64, on_disk: bool) -> Option<u16> {
 
 impl Source {
     /// Asks for marks, and for what this node lacks of the relayed authors. The agent's connection strings end with their options.
-    pub fn connection_string(&self, is_receiver: bool) -> Option<CString> {
+    /// Only a receiver has `parts`.
+    pub fn connection_string(&self, parts: Option<&[KeptParts]>) -> Option<CString> {
         let position = |node: &Node| {
             let find = |all: &mut [Stream]| {
                 all.iter()
@@ -212,8 +222,10 @@ impl Source {
             ))
         };
         let request = mark::format_request(self.relayed.get().iter().filter_map(position));
-        let spool = if is_receiver { " -c pgaa.spool=1" } else { "" };
-        let options = format!("{spool} -c pgaa.stream={request}'");
+        let parts = parts
+            .map(|it| format!(" -c pgaa.parts={}", KeptParts::format_request(it)))
+            .unwrap_or_default();
+        let options = format!("{parts} -c pgaa.stream={request}'");
         CString::new([self.dsn.get().strip_suffix(b"'")?, options.as_bytes()].concat()).ok()
     }
 }

@@ -3,13 +3,16 @@
 //! While the spool has a backlog, each of the two connections outlives the other. Without one they end together, so that
 //! pglogical and the agent see a provider that is down as a worker that fails.
 
+mod provider;
+
 use super::bound::Room;
 use super::feed::{Feed, Request};
+use super::parts::Parts;
 use super::unwritable_message;
 use super::upstream::Upstream;
 use crate::mesh::flow::now_us;
 use crate::mesh::progress;
-use crate::mesh::spool::{Cursor, Spool, Transaction};
+use crate::mesh::spool::{Cursor, Spool};
 use crate::mesh::streams::{self, Inline, Reception, Stream, StreamId};
 use crate::mesh::wire::{self, ConfirmationLevel};
 use crate::pg::sockets::{self, READABLE, WRITABLE, Waiter};
@@ -26,9 +29,6 @@ const IDLE_TICK_US: u64 = 1_000_000;
 /// a wake-up for each.
 const BATCH_US: u64 = 20_000;
 
-/// The interval between two attempts to connect.
-const RETRY_US: u64 = 1_000_000;
-
 /// How long it waits for the next worker. pglogical replaces one that has failed within three minutes.
 const AFTER_EXIT_US: u64 = 5_000_000;
 const AFTER_FAILURE_US: u64 = 200_000_000;
@@ -41,6 +41,8 @@ pub struct Receiver {
     upstream: Option<Upstream>,
     /// Why there is none, and when that was.
     failure: Option<(String, u64)>,
+    parts: Parts,
+    parts_expire_at: u64,
     feed: Option<Feed>,
     /// Does the worker still need the slot's start position?
     is_first_start: bool,
@@ -49,6 +51,9 @@ pub struct Receiver {
     /// The position that is applied and on disk.
     flushed: u64,
     room: Room,
+    full_since: Option<u64>,
+    /// A write has failed for lack of space, and its retry isn't over before this time.
+    disk_full_until: u64,
     unread_bytes: u64,
     ticks_at: u64,
     /// The worker gets nothing before this time.
@@ -69,6 +74,10 @@ impl Receiver {
             deadline: now_us() + AFTER_EXIT_US,
             flushed: 0,
             room: Room::Plenty,
+            full_since: None,
+            disk_full_until: 0,
+            parts: Parts::default(),
+            parts_expire_at: 0,
             unread_bytes: 0,
             ticks_at: 0,
             feeds_at: 0,
@@ -91,10 +100,14 @@ impl Receiver {
             if stream.worker != 0 && self.feed.is_none() && self.has_backlog() {
                 self.deadline = self.deadline.max(now + AFTER_EXIT_US);
             }
-            if self.feed.is_none() && (now >= self.deadline || !stream.source.is_enabled)
+            let keeps_parts = !self.parts.is_empty() && now < self.parts_expire_at;
+            if self.feed.is_none()
+                && !keeps_parts
+                && (now >= self.deadline || !stream.source.is_enabled)
                 || stream.requested.is_some()
             {
                 self.disconnect();
+                self.discard_parts();
                 while self.spool.release(self.flushed)? {}
                 return Ok(());
             }
@@ -145,7 +158,9 @@ impl Receiver {
         let uncommitted = self
             .upstream
             .as_ref()
-            .map_or(0, |it| it.intake.uncommitted_bytes());
+            .and_then(|it| it.intake.arriving())
+            .map_or(0, |(_, bytes)| bytes)
+            + self.parts.spilled_bytes();
         self.room = Room::for_spool(self.spool.bytes() + uncommitted);
         if !self.upstream.as_ref().is_some_and(Upstream::is_settled) || self.room != Room::Plenty {
             self.ticks_at = self.ticks_at.min(now + TICK_US);
@@ -158,7 +173,12 @@ impl Receiver {
             pgrx::warning!("a file of the spool can't be removed: {error}");
             false
         });
-        self.ticks_at = now + if has_garbage { 0 } else { IDLE_TICK_US };
+        self.ticks_at = now
+            + if has_garbage || self.parts.shrink() {
+                0
+            } else {
+                IDLE_TICK_US
+            };
         self.unread_bytes = match self.feed.as_ref().and_then(|it| it.cursor.as_ref()) {
             Some(cursor) => cursor.unread_bytes(&self.spool),
             None => {
@@ -167,69 +187,11 @@ impl Receiver {
         };
     }
 
-    fn receive(&mut self, stream: &Stream, now: u64) -> Result<(), String> {
-        if !stream.source.is_direct || !stream.source.is_enabled {
-            return Err("this node no longer reads the provider's own stream".to_owned());
-        }
-        if self
-            .upstream
-            .as_ref()
-            .is_some_and(|it| it.generation != stream.generation)
-        {
-            self.disconnect();
-        }
-        let is_due = self
-            .failure
-            .as_ref()
-            .is_none_or(|(_, at)| now >= at + RETRY_US);
-        if self.upstream.is_none() && is_due && !stream.command.get().is_empty() {
-            // A relay may have overtaken the spool.
-            self.spool
-                .append(Transaction::default(), self.id.durable_position())
-                .and_then(|()| self.spool.write())
-                .map_err(unwritable_message)?;
-            let upstream = Upstream::connect(stream, self.spool.stored().end, now);
-            self.upstream =
-                Some(upstream.ok_or("the subscription has no usable connection string")?);
-        }
-        let has_room = self.has_room();
-        let Some(upstream) = &mut self.upstream else {
-            return Ok(());
-        };
-        if !upstream.is_streaming() {
-            self.waiter.forget();
-        }
-        upstream.read(&mut self.spool, has_room, now)
-    }
-
-    fn disconnect(&mut self) {
-        if let Some(upstream) = self.upstream.take() {
-            upstream.intake.abandon(&mut self.spool);
-        }
-    }
-
-    fn fail(&mut self, reason: String, now: u64) {
-        // Without a backlog the worker reports it.
-        if self
-            .failure
-            .as_ref()
-            .is_none_or(|(last, _)| *last != reason)
-            && self.has_backlog()
-        {
-            pgrx::log!(
-                "the receiver of subscription {} is disconnected: {reason}",
-                self.id.subscription
-            );
-        }
-        self.disconnect();
-        self.failure = Some((reason, now));
-    }
-
     /// Returns whether the spool has to be on disk. Another stream's commits may depend on it.
     fn publish(&self, published_end: u64) -> bool {
         let mut reception = Reception {
             unread_bytes: self.unread_bytes,
-            is_full: !self.has_room(),
+            is_full: !self.has_room() || now_us() < self.disk_full_until,
             ..Reception::default()
         };
         self.upstream
@@ -356,6 +318,7 @@ impl Receiver {
         );
         pgrx::warning!("{text}");
         self.disconnect();
+        self.discard_parts();
         self.feed.iter_mut().for_each(|feed| feed.fail(&text));
         streams::with_stream(self.id, |stream| {
             (stream.stored, stream.synced) = Default::default()

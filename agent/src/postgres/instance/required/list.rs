@@ -231,6 +231,12 @@ impl<'a> List<'a> {
             &spool_mb.to_string(),
             "durability.spool_mb",
         );
+        let streaming_kb = self.inputs.settings.policy.durability.streaming_kb;
+        self.require_exactly(
+            "pgaa.streaming_threshold",
+            &streaming_kb.to_string(),
+            "durability.streaming_kb",
+        );
         if self.inputs.settings.policy.durability.copies < 2 {
             return;
         }
