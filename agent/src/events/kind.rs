@@ -130,9 +130,11 @@ pub enum EventKind {
     StatementFailed,
     /// Another node's refresh fails here: see the status code of the same name.
     RefreshFailed,
-    /// `CREATE UNIQUE INDEX CONCURRENTLY` failed on this node. The agent dropped the invalid index, because it
-    /// could refuse other nodes' rows. Correct the rows and create the index again.
+    /// Up to 0.4.0: the agent dropped the invalid index of a failed `CREATE UNIQUE INDEX CONCURRENTLY`.
     IndexDropped,
+    /// A concurrent statement left a unique index invalid. It is no longer enforced, because it could refuse other
+    /// nodes' rows. Drop it, or complete it with `REINDEX`.
+    IndexDisabled,
     /// Triggers or indexes of pgaa were dropped or disabled, and the agent restored them.
     ObjectsRestored,
     /// The nodes' schemas differ. `pgaa-agent verify` shows how.
@@ -253,6 +255,7 @@ impl EventKind {
             | Self::StatementFailed
             | Self::RefreshFailed
             | Self::IndexDropped
+            | Self::IndexDisabled
             | Self::ObjectsRestored
             | Self::StructureDiffers
             | Self::ClockStepped

@@ -58,6 +58,11 @@ fn function_by_name(name: &[u8]) -> Option<Function> {
         b"has_queried" => statement::queried::has_queried,
         b"describe" => statement::calls::describe_statement,
         b"statement_depth" => statement::calls::statement_depth,
+        b"statement_is_no_op" => statement::calls::statement_is_no_op,
+        b"memory_limit" => memory_limit,
+        b"unchecked_writes_end" if worker::applies_for_mesh() => {
+            crate::rows::local_writes::unchecked_writes_end
+        }
         b"statement_facts" => statement::calls::statement_facts,
         b"statement_settings" => statement::calls::statement_settings,
         b"statement_text" => statement::calls::statement_text,
@@ -88,4 +93,10 @@ extern "C-unwind" fn invalidate_relation(call: Call) -> pg_sys::Datum {
     // SAFETY: PostgreSQL raises an error for an unknown OID.
     unsafe { pg_sys::CacheInvalidateRelcacheByRelid(relation.into()) };
     pg_sys::Datum::null()
+}
+
+/// `pgaa.memory_limit()`
+#[pg_guard]
+extern "C-unwind" fn memory_limit(call: Call) -> pg_sys::Datum {
+    call.result(pg::memory::limit_bytes().map(Into::into))
 }

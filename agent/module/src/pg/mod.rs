@@ -12,6 +12,7 @@ mod executor;
 pub mod generated;
 pub mod libpq;
 pub mod lock_waits;
+pub mod memory;
 pub mod notifications;
 pub mod pages;
 pub mod parameters;

@@ -76,7 +76,7 @@ nodes! {
     Comment(CommentStmt) = T_CommentStmt, nodes(object);
     Constraint(Constraint) = T_Constraint, nodes(keys), strings(conname);
     CreateEventTrigger(CreateEventTrigStmt) = T_CreateEventTrigStmt, strings(trigname);
-    CreateExtension(CreateExtensionStmt) = T_CreateExtensionStmt, nodes(options);
+    CreateExtension(CreateExtensionStmt) = T_CreateExtensionStmt, nodes(options), strings(extname);
     CreateFunction(CreateFunctionStmt) = T_CreateFunctionStmt, nodes(options);
     CreateIndex(IndexStmt) = T_IndexStmt, nodes(relation), strings(idxname);
     CreatePolicy(CreatePolicyStmt) = T_CreatePolicyStmt, nodes(roles);

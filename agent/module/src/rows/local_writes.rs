@@ -1,10 +1,10 @@
 //! Remembers when this node has last written rows of each table, or rows that refer to it: see `docs/design/row-check.md`.
 //!
 //! A replicated delete can leave an orphan, and a `TRUNCATE` a difference, only if its author hadn't seen such a write. The node
-//! that has made the write notices that, so other nodes' writes need no tracking.
+//! that has made the write notices that, so it needn't count other nodes' writes. `VALIDATE CONSTRAINT` needs those too.
 
 use crate::mesh::{anomalies, scope, worker};
-use crate::pg::{self, Relation};
+use crate::pg::{self, Call, Relation};
 use pgrx::pg_sys::{self, Oid, XactEvent};
 use pgrx::{PGRXSharedMemory, PgAtomic, pg_guard, pg_shmem_init};
 use std::cell::Cell;
@@ -18,6 +18,9 @@ unsafe extern "C-unwind" {
     static max_prepared_xacts: std::ffi::c_int;
 }
 
+/// Higher origins share the entry 0.
+const ORIGINS: usize = 32;
+
 /// A bit for each slot.
 type Slots = u128;
 
@@ -27,12 +30,16 @@ struct Slot {
     committing: AtomicU32,
     /// The end of the last commit record.
     committed: AtomicU64,
+    /// The same for the replicated transactions of each origin.
+    applied: [AtomicU64; ORIGINS],
 }
 
 struct Writes {
     slots: [Slot; SLOTS as usize],
     /// Nothing is known of the WAL before this position; 0 until an apply worker starts.
     known_from: AtomicU64,
+    /// Where the last constraint of any table was created.
+    constrained_at: AtomicU64,
 }
 
 impl Default for Writes {
@@ -40,6 +47,7 @@ impl Default for Writes {
         Writes {
             slots: std::array::from_fn(|_| Slot::default()),
             known_from: AtomicU64::new(0),
+            constrained_at: AtomicU64::new(0),
         }
     }
 }
@@ -54,6 +62,8 @@ thread_local! {
     /// The table that this transaction has written last, and all that it has written or its rows may refer to.
     static WRITTEN: Cell<(Oid, Slots)> = const { Cell::new((Oid::INVALID, 0)) };
     static COMMITTING: Cell<Slots> = const { Cell::new(0) };
+    /// In an apply worker: the tables that it has written.
+static APPLIED: Cell<(Oid, Slots)> = const { Cell::new((Oid::INVALID, 0)) };
     /// In an apply worker: see [`note_removal`].
     static REMOVED: Cell<(Oid, Slots)> = const { Cell::new((Oid::INVALID, 0)) };
 }
@@ -85,6 +95,56 @@ pub extern "C-unwind" fn note_write(table: &Relation) {
             .fold(known, |all, it| all | table_bit(it));
         WRITTEN.set((table.oid(), all | table_bit(table.oid())));
     }
+}
+
+/// Call it before an apply worker writes a row.
+#[pg_guard]
+pub extern "C-unwind" fn note_applied(table: &Relation) {
+    let (last, known) = APPLIED.get();
+    if last != table.oid() && table.schema() != worker::own_schema() {
+        APPLIED.set((table.oid(), known | table_bit(table.oid())));
+    }
+}
+
+/// Call it when a constraint is created. Its lock has waited for the table's writers.
+#[pg_guard]
+pub extern "C-unwind" fn note_constraint() {
+    // SAFETY: the function takes its own lock.
+    WRITES
+        .get()
+        .constrained_at
+        .fetch_max(unsafe { pg_sys::GetXLogInsertRecPtr() }, SeqCst);
+}
+
+/// `pgaa.unchecked_writes_end(relation)`
+#[pg_guard]
+pub extern "C-unwind" fn unchecked_writes_end(call: Call) -> pg_sys::Datum {
+    let (writes, author) = (WRITES.get(), origin_entry());
+    let slot = &writes.slots[(call.value(0).value() as u32 % SLOTS) as usize];
+    let others = (0..ORIGINS)
+        .filter(|entry| *entry != author || author == 0)
+        .map(|entry| slot.applied[entry].load(SeqCst));
+    let local = if may_be_prepared() {
+        u64::MAX
+    } else {
+        slot.committed.load(SeqCst)
+    };
+    let unchecked = others
+        .fold(local, u64::max)
+        .min(writes.constrained_at.load(SeqCst));
+    unchecked.max(writes.known_from.load(SeqCst)).into()
+}
+
+fn origin_entry() -> usize {
+    Some(worker::remote_commit().origin.into())
+        .filter(|it| *it < ORIGINS)
+        .unwrap_or(0)
+}
+
+/// A prepared transaction commits in any session, even after a restart.
+fn may_be_prepared() -> bool {
+    // SAFETY: copies a setting.
+    unsafe { max_prepared_xacts > 0 }
 }
 
 /// Call it when a replicated change truncates a table, or removes a key that rows may refer to.
@@ -120,10 +180,7 @@ pub fn check_removals(seen: impl FnOnce() -> Option<u64>) {
         // In this order: a commit stores its position before it stops counting.
         let is_seen =
             |it: &Slot| it.committing.load(SeqCst) == 0 && it.committed.load(SeqCst) <= seen;
-        // A prepared transaction commits in any session, even after a restart.
-        // SAFETY: copies a setting.
-        let may_be_prepared = unsafe { max_prepared_xacts } > 0;
-        !may_be_prepared
+        !may_be_prepared()
             && seen >= WRITES.get().known_from.load(SeqCst)
             && slots_in(removed).all(is_seen)
     };
@@ -151,10 +208,13 @@ fn on_transaction(event: XactEvent::Type) {
         slots_in(written).for_each(|slot| _ = slot.committing.fetch_add(1, SeqCst));
         return;
     }
+    // SAFETY: copies a variable of this process. After an abort it is that of an earlier commit.
+    let end = unsafe { pg_sys::XactLastCommitEnd };
+    for slot in slots_in(APPLIED.replace((Oid::INVALID, 0)).1) {
+        slot.applied[origin_entry()].fetch_max(end, SeqCst);
+    }
     for slot in slots_in(COMMITTING.take()) {
-        // SAFETY: copies a variable of this process. After an abort it is that of an earlier commit.
-        slot.committed
-            .fetch_max(unsafe { pg_sys::XactLastCommitEnd }, SeqCst);
+        slot.committed.fetch_max(end, SeqCst);
         slot.committing.fetch_sub(1, SeqCst);
     }
 }

@@ -56,7 +56,9 @@ pub fn install() {
 }
 
 fn before_write(table: &pg::Relation) {
-    if !worker::applies_for_mesh() {
+    if worker::applies_for_mesh() {
+        local_writes::note_applied(table);
+    } else {
         keep_pace();
         local_writes::note_write(table);
         super::flow::note_write(table);

@@ -23,7 +23,7 @@ pub(super) async fn run(node: &SchemaContext) {
         (JOB.runner(node), AFTER_FAILURE, node.clocks.mono());
     loop {
         runner.await_due().await;
-        let dropped = drop_abandoned(node).await;
+        let settled = settle_invalid(node).await;
         // New indexes don't wait for those that have failed.
         let retries = node.clocks.mono() >= retry_at;
         let problems = create_pending(node, retries).await;
@@ -34,19 +34,19 @@ pub(super) async fn run(node: &SchemaContext) {
             pause = (pause * 2).min(AFTER_FAILURES_MAX);
         }
         let created = problems.map(|problems| report_problems(node, problems));
-        runner.finish(dropped.and(created).map_err(Into::into));
+        runner.finish(settled.and(created).map_err(Into::into));
     }
 }
 
-async fn drop_abandoned(node: &SchemaContext) -> Result<(), SqlError> {
-    for statement in node.postgres.ddl.drop_abandoned_indexes().await? {
+async fn settle_invalid(node: &SchemaContext) -> Result<(), SqlError> {
+    for name in node.postgres.ddl.disable_abandoned_indexes().await? {
         let text = format!(
-            "a CREATE INDEX CONCURRENTLY has failed and left an invalid unique index, which could refuse \
-             other nodes' rows: {statement}"
+            "the unique index {name} is invalid, and is no longer enforced, because it could refuse other nodes' \
+             rows: drop or reindex it"
         );
-        node.record_event(EventKind::IndexDropped, text);
+        node.record_event(EventKind::IndexDisabled, text);
     }
-    Ok(())
+    node.postgres.ddl.publish_index_states().await
 }
 
 /// Creates those that wait, and says meanwhile how far it is. Returns what went wrong.

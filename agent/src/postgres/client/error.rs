@@ -98,6 +98,14 @@ fn detail_and_hint(detail: &Option<String>, hint: &Option<String>) -> String {
 }
 
 impl SqlError {
+    /// The SQLSTATE, if the statement has lacked a resource or exceeded a limit.
+    pub(in crate::postgres) fn shortage(&self) -> Option<&str> {
+        let SqlError::Refused { sqlstate, .. } = self else {
+            return None;
+        };
+        (sqlstate.starts_with("53") || sqlstate == "54000").then_some(sqlstate.as_str())
+    }
+
     /// May the same step succeed later with nobody doing anything?
     #[must_use]
     pub fn is_transient(&self) -> bool {

@@ -61,10 +61,23 @@ impl Copier {
         Ok(found)
     }
 
-    /// The session is not used again: the view's functions may have left something in it.
     async fn refresh(&self, ddl: &str) -> Result<(), SqlError> {
+        let outcome = self.try_refresh(ddl, None).await;
+        match outcome.as_ref().err().and_then(SqlError::shortage) {
+            Some(sqlstate) => self.try_refresh(ddl, Some(sqlstate)).await,
+            None => outcome,
+        }
+    }
+
+    /// The session is not used again: the view's functions may have left something in it.
+    async fn try_refresh(&self, ddl: &str, shortage: Option<&str>) -> Result<(), SqlError> {
         let session = self.pool.open(Purpose::Refresh).await?;
         session.begin().await?;
+        if let Some(sqlstate) = shortage {
+            session
+                .rows(&sql!("resources_adjust"), &[&sqlstate])
+                .await?;
+        }
         session
             .script("refreshing a materialized view", ddl)
             .await?;

@@ -3,7 +3,7 @@
 use super::Ddl;
 use crate::postgres::client::error::{SqlError, error_chain};
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{Params, Session, Sql, column, scalar, sql};
+use crate::postgres::client::session::{Params, Session, column, scalar, sql};
 use std::sync::atomic::Ordering;
 use tokio_postgres::error::SqlState;
 use uuid::Uuid;
@@ -16,6 +16,15 @@ struct AwaitedIndex {
     /// The author's settings, as `name=value`.
     settings: Vec<String>,
     statement: String,
+}
+
+impl AwaitedIndex {
+    /// Has its author's build failed? The server module then cancels this one too, after its first commit.
+    fn stays_unbuilt(&self) -> bool {
+        self.settings
+            .iter()
+            .any(|it| it == "pgaa.leaves_unbuilt=on")
+    }
 }
 
 impl Ddl {
@@ -36,11 +45,14 @@ impl Ddl {
         };
         let awaited: Vec<AwaitedIndex> = rows.iter().map(one).collect::<Result<_, SqlError>>()?;
         for index in awaited {
-            if !clean_up(&session, &index).await? {
+            let Some(outcome) = self.build_index(&session, &index).await? else {
                 continue;
-            }
-            let problem = match self.create_index(&index).await {
-                Err(error) if is_interrupted(&error) => return Err(error),
+            };
+            let problem = match outcome {
+                _ if index.stays_unbuilt() => None,
+                Err(error) if is_interrupted(&error) && error.shortage().is_none() => {
+                    return Err(error);
+                }
                 Err(error) if !is_settled(&error) => Some(error_chain(&error)),
                 Ok(()) | Err(_) => None,
             };
@@ -55,11 +67,47 @@ impl Ddl {
         rows.iter().map(|row| scalar(problems.name, row)).collect()
     }
 
-    /// Drops what failed attempts at unique indexes have left, of the agent and of users. Returns the statements.
-    pub async fn drop_abandoned_indexes(&self) -> Result<Vec<String>, SqlError> {
-        let session = self.pool.take(Purpose::Long).await?;
-        let dropped = drop_invalid(&session, &sql!("index_abandoned"), &[]).await?;
-        Ok(dropped.into_iter().flatten().collect())
+    /// Retries with other resources as long as that may help. `None` if an earlier attempt's index can't be dropped now.
+    async fn build_index(
+        &self,
+        session: &Session,
+        index: &AwaitedIndex,
+    ) -> Result<Option<Result<(), SqlError>>, SqlError> {
+        let (sql, mut failures, mut outcome) =
+            (sql!("index_resources"), Vec::<String>::new(), Ok(()));
+        loop {
+            let resources: Option<Vec<String>> = scalar(
+                sql.name,
+                &session.row(&sql, &[&index.settings, &failures]).await?,
+            )?;
+            let Some(resources) = resources else {
+                return Ok(Some(outcome));
+            };
+            if !index.stays_unbuilt() && !clean_up(session, index).await? {
+                return Ok(None);
+            }
+            outcome = self.create_index(index, &resources).await;
+            match outcome.as_ref().err().and_then(SqlError::shortage) {
+                Some(sqlstate) => failures.push(sqlstate.to_owned()),
+                None => return Ok(Some(outcome)),
+            }
+        }
+    }
+
+    /// Disables the unique indexes that interrupted statements have left invalid. Returns their names.
+    pub async fn disable_abandoned_indexes(&self) -> Result<Vec<String>, SqlError> {
+        let sql = sql!("index_abandoned");
+        let rows = self.pool.pooled(Purpose::Long).rows(&sql, &[]).await?;
+        rows.iter().map(|row| scalar(sql.name, row)).collect()
+    }
+
+    /// Tells the other nodes of indexes whose build has failed here, or that have become valid since.
+    pub async fn publish_index_states(&self) -> Result<(), SqlError> {
+        self.pool
+            .pooled(Purpose::Long)
+            .rows(&sql!("index_states"), &[])
+            .await
+            .map(drop)
     }
 
     /// How many are still to be built.
@@ -83,10 +131,19 @@ impl Ddl {
 
     /// The session is not used again: it is somebody else's. PostgreSQL runs code that an index needs as the
     /// table's owner, who can't become another role in it.
-    async fn create_index(&self, index: &AwaitedIndex) -> Result<(), SqlError> {
+    async fn create_index(
+        &self,
+        index: &AwaitedIndex,
+        resources: &[String],
+    ) -> Result<(), SqlError> {
         let session = self.pool.open(Purpose::Copy).await?;
         session.rows(&sql!("index_role"), &[&index.author]).await?;
-        for (name, value) in index.settings.iter().filter_map(|one| one.split_once('=')) {
+        for (name, value) in index
+            .settings
+            .iter()
+            .chain(resources)
+            .filter_map(|one| one.split_once('='))
+        {
             match session.rows(&sql!("index_setting"), &[&name, &value]).await {
                 // Such as a locale that this server lacks: few statements depend on it.
                 Ok(_) | Err(SqlError::Refused { .. }) => {}
@@ -104,22 +161,13 @@ impl Ddl {
 async fn clean_up(session: &Session, index: &AwaitedIndex) -> Result<bool, SqlError> {
     let values: Params<'_> = &[&index.node, &index.number];
     session.rows(&sql!("index_begun"), values).await?;
-    let dropped = drop_invalid(session, &sql!("index_invalid"), values).await?;
-    Ok(dropped.iter().all(Option::is_some))
-}
-
-/// Returns the statement for each candidate, or `None` if it stays.
-async fn drop_invalid(
-    session: &Session,
-    candidates: &Sql,
-    values: Params<'_>,
-) -> Result<Vec<Option<String>>, SqlError> {
-    let (sql, mut statements) = (sql!("index_drop"), Vec::new());
-    for row in session.rows(candidates, values).await? {
+    let (candidates, sql, mut is_clean) = (sql!("index_invalid"), sql!("index_drop"), true);
+    for row in session.rows(&candidates, values).await? {
         let index: u32 = scalar(candidates.name, &row)?;
-        statements.push(scalar(sql.name, &session.row(&sql, &[&index]).await?)?);
+        let statement: Option<String> = scalar(sql.name, &session.row(&sql, &[&index]).await?)?;
+        is_clean &= statement.is_some();
     }
-    Ok(statements)
+    Ok(is_clean)
 }
 
 /// Was the session terminated or cancelled, or has it lost a deadlock? Then the index stays queued.

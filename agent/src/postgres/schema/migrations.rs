@@ -65,6 +65,7 @@ pub(super) const MIGRATIONS: &[Migration] = migrations![
     "0039_refused_rows",
     "0040_flow_control",
     "0041_receivers",
+    "0042_invalid_indexes",
 ];
 
 #[cfg(test)]

@@ -18,6 +18,9 @@ pub struct CopyPlan {
     pub settings: Vec<String>,
     /// Statements that add foreign keys in place of `pg_restore`, by their OIDs on the source.
     pub foreign_keys: BTreeMap<String, String>,
+    /// The statements that mark partitions as pending detach, by OID.
+    #[serde(default)]
+    pub pending_detaches: BTreeMap<String, String>,
     /// Statements that bring the sequences to the source's values.
     pub sequences: Vec<String>,
     /// The materialized views that hold rows.
@@ -73,6 +76,7 @@ impl Source {
             position: exported.position,
             settings: Vec::new(),
             foreign_keys: BTreeMap::new(),
+            pending_detaches: BTreeMap::new(),
             sequences: Vec::new(),
             views: Vec::new(),
             column_orders: BTreeMap::new(),
@@ -131,6 +135,7 @@ async fn read_catalogs(
         "SAVEPOINT catalogs",
         &settings.join(";"),
         sql!("source_foreign_keys" of columns).text,
+        sql!("source_pending_detaches").text,
         &sequences.join(";"),
         include_str!("sql/source_views.sql"),
         sql!("source_column_order").text,
@@ -142,6 +147,7 @@ async fn read_catalogs(
     wire.read_rows().await?;
     plan.settings = read_texts(wire).await?;
     plan.foreign_keys = read_pairs(wire).await?;
+    plan.pending_detaches = read_pairs(wire).await?;
     plan.sequences = read_texts(wire).await?;
     plan.views = read_texts(wire).await?;
     plan.column_orders = read_pairs(wire).await?;

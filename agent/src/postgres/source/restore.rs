@@ -25,13 +25,36 @@ pub fn copy_jobs() -> usize {
         .min(RESTORE_JOBS_MAX)
 }
 
-/// The memory of each index build: a sixteenth of
-/// the machine's for all of them, since the server has its own already.
-fn index_memory() -> String {
-    let jobs = copy_jobs();
-    let total_mb = nix::sys::sysinfo::sysinfo().map_or(0, |info| info.ram_total() >> 20);
-    let share_mb = (total_mb / 16 / jobs as u64).clamp(64, 1024);
-    format!("{share_mb}MB")
+/// The resources of one attempt at the indexes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct BuildResources {
+    jobs: usize,
+    /// `maintenance_work_mem` of each job.
+    memory_kb: usize,
+    has_workers: bool,
+}
+
+impl BuildResources {
+    /// The attempts in their order: the fastest, the one with the most memory, and the most frugal. The first shares about a
+    /// sixteenth of the server's memory, unless more is `configured`.
+    fn attempts(jobs: usize, configured_kb: usize, max_kb: usize) -> [BuildResources; 3] {
+        let memory_kb = (max_kb / 6 / jobs).min(1 << 20).max(configured_kb);
+        let serial = |memory_kb| BuildResources {
+            jobs: 1,
+            memory_kb,
+            has_workers: false,
+        };
+        let jobs = (max_kb / memory_kb.max(1)).clamp(1, jobs);
+        [
+            BuildResources {
+                jobs,
+                memory_kb,
+                has_workers: true,
+            },
+            serial(max_kb),
+            serial(configured_kb),
+        ]
+    }
 }
 
 impl Source {
@@ -44,22 +67,28 @@ impl Source {
             if let Some(statement) =
                 object_oid(line, PG_CLASS).and_then(|oid| plan.column_orders.get(oid))
             {
-                self.restore_listed(plan, from, &take(&mut part), &["--exit-on-error"])
+                self.restore_listed(plan, from, &take(&mut part), None)
                     .await?;
                 self.run_statements(statement).await?;
             }
         }
-        self.restore_listed(plan, from, &part, &["--exit-on-error"])
-            .await
+        self.restore_listed(plan, from, &part, None).await
     }
 
     /// Restores what follows the rows, except the plan's foreign keys. What an interrupted run has created stays.
     pub async fn restore_indexes(&self, plan: &CopyPlan, from: &Path) -> Result<(), SourceError> {
         let listed = filter_contents(&self.list("post-data", from).await?, &plan.foreign_keys);
-        match self
-            .restore_listed(plan, from, &listed, &[&format!("--jobs={}", copy_jobs())])
-            .await
-        {
+        let mut outcome = Ok(());
+        for resources in self.build_attempts().await? {
+            outcome = self
+                .restore_listed(plan, from, &listed, Some(resources))
+                .await;
+            if !matches!(&outcome, Err(SourceError::Failed { complaint, .. }) if relevant_errors(complaint).any(is_shortage))
+            {
+                break;
+            }
+        }
+        match outcome {
             Err(SourceError::Failed { complaint, .. }) if has_only_duplicates(&complaint) => Ok(()),
             Err(SourceError::Failed { program, complaint }) => {
                 let complaint = relevant_errors(&complaint)
@@ -70,6 +99,16 @@ impl Source {
             }
             outcome => outcome,
         }
+    }
+
+    async fn build_attempts(&self) -> Result<[BuildResources; 3], SourceError> {
+        let answer = self.query_locally(sql!("build_memory").text).await?;
+        let numbers: Vec<usize> = answer
+            .split_whitespace()
+            .filter_map(|it| it.parse().ok())
+            .collect();
+        let [configured_kb, max_kb] = numbers.try_into().unwrap_or([64 << 10; 2]);
+        Ok(BuildResources::attempts(copy_jobs(), configured_kb, max_kb))
     }
 
     /// The statements that create the source's roles, as far as they are missing, and the structure in this archive.
@@ -120,34 +159,40 @@ impl Source {
         self.finish("psql", command).await.map(drop)
     }
 
+    /// Without `resources` it builds no indexes, and stops at the first error.
     async fn restore_listed(
         &self,
         plan: &CopyPlan,
         from: &Path,
         listed: &str,
-        options: &[&str],
+        resources: Option<BuildResources>,
     ) -> Result<(), SourceError> {
         if lists_nothing(listed) {
             return Ok(());
         }
         let wanted = write_list(from, listed)?;
         let mut command = self.command("pg_restore");
-        let memory = index_memory();
-        let own = [
+        let memory = resources.map(|it| it.memory_kb.to_string());
+        let mut own = vec![
             LOCK_TIMEOUT,
             VIEWS_TOO,
             // pg_restore empties it at once. The script of postgis_topology goes back to this value.
             ("search_path", "\"$user\",public"),
-            ("maintenance_work_mem", memory.as_str()),
             ("lc_messages", "C"),
             // A crash of this server takes the step back too.
             ("synchronous_commit", "off"),
         ];
+        own.extend(memory.as_deref().map(|it| ("maintenance_work_mem", it)));
+        if resources.is_some_and(|it| !it.has_workers) {
+            own.push(("max_parallel_maintenance_workers", "0"));
+        }
         let local = conninfo::with_settings(&self.local, &own);
         let local = format!("{local} application_name='{LOADER}'");
         command
             .env("LC_ALL", "C")
-            .args(options)
+            .arg(resources.map_or("--exit-on-error".to_owned(), |it| {
+                format!("--jobs={}", it.jobs)
+            }))
             .arg("--use-list")
             .arg(&wanted);
         if self.lacks_tablespaces(&plan.tablespaces).await? {
@@ -159,13 +204,15 @@ impl Source {
         Ok(())
     }
 
-    /// Has the source a tablespace that is missing here? Then everything goes to the default one.
-    async fn lacks_tablespaces(&self, there: &[String]) -> Result<bool, SourceError> {
-        let query = sql!("tablespaces").text;
+    async fn query_locally(&self, query: &str) -> Result<String, SourceError> {
         let mut command = self.psql(&self.local);
         command.args(["-c", query]).stdout(Stdio::piped());
-        let here = self.finish("psql", command).await?;
-        let here = String::from_utf8_lossy(&here);
+        Ok(String::from_utf8_lossy(&self.finish("psql", command).await?).into_owned())
+    }
+
+    /// Has the source a tablespace that is missing here? Then everything goes to the default one.
+    async fn lacks_tablespaces(&self, there: &[String]) -> Result<bool, SourceError> {
+        let here = self.query_locally(sql!("tablespaces").text).await?;
         Ok(there
             .iter()
             .any(|name| !here.lines().any(|own| own == name)))
@@ -193,6 +240,13 @@ fn relevant_errors(complaint: &str) -> impl Iterator<Item = &str> {
     complaint
         .lines()
         .filter(move |line| line.starts_with("pg_restore: error: ") && !is_duplicate(line))
+}
+
+/// `pg_restore` prints no SQLSTATE.
+fn is_shortage(error: &str) -> bool {
+    ["memory", "No space left", "temp_file_limit"]
+        .iter()
+        .any(|words| error.contains(words))
 }
 
 fn has_only_duplicates(complaint: &str) -> bool {

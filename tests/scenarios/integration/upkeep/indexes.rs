@@ -10,20 +10,35 @@ const SCHEMA: &str = "create table note (id int primary key, mail text)";
 const INDEXES: &str = "select indexrelid::regclass, indisvalid from pg_index where indrelid = 'note'::regclass and not indisprimary";
 
 #[test]
-fn only_an_index_whose_build_has_failed_is_dropped() -> Result<()> {
+fn only_an_index_whose_build_has_failed_is_disabled() -> Result<()> {
     play_on(1, SCHEMA, |cluster, [a]| {
         // Lengthens the moment in which a build has released its table, and not yet committed.
         a.sql("create function public.linger() returns event_trigger language plpgsql as 'begin perform pg_sleep(8); end';
                create event trigger linger on ddl_command_end when tag in ('CREATE INDEX') execute function public.linger()")?;
         a.application_sql("create unique index concurrently built on note (mail)")?;
         a.application_sql("insert into note values (1, 'a'), (2, 'A')")?;
-        ensure!(!has_event(a, "index_dropped")?);
+        ensure!(!has_event(a, "index_disabled")?);
+        a.refuses("insert into note values (3, 'a')", "built")?;
         a.refuses(
             "create unique index concurrently failed on note (lower(mail))",
             "duplicated",
         )?;
-        await_event(cluster, a, "index_dropped")?;
-        await_answer(cluster, &[a], INDEXES, "built|t")
+        a.sql("drop event trigger linger")?;
+        a.application_sql("delete from note where id = 2")?;
+        // The second attempt replaces the first one's index, and gets further.
+        super::interrupted::interrupt(
+            a,
+            "select",
+            "create unique index concurrently failed on note (lower(mail))",
+        )?;
+        await_event(cluster, a, "index_disabled")?;
+        a.application_sql("insert into note values (2, 'A')")?;
+        await_answer(
+            cluster,
+            &[a],
+            &format!("{INDEXES} order by 1"),
+            "built|t failed|f",
+        )
     })
 }
 

@@ -56,6 +56,10 @@ fn adapt_command(command: &mut pg_sys::AlterTableCmd) {
         AlterTableType::AT_DropColumn | AlterTableType::AT_DropConstraint => {
             command.missing_ok = true;
         }
+        // 0.4.0 sends it as it was written.
+        AlterTableType::AT_DetachPartitionFinalize => {
+            command.subtype = AlterTableType::AT_DetachPartition
+        }
         AlterTableType::AT_SetIdentity if is_set(c"pgaa.keeps_range") => {
             // SAFETY: this subcommand has a list of options.
             command.def = filtered_list(unsafe { Tree::new(command.def) }, keeps_range).cast();

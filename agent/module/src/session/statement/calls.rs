@@ -13,6 +13,11 @@ pub extern "C-unwind" fn statement_depth(_call: Call) -> Datum {
 }
 
 #[pg_guard]
+pub extern "C-unwind" fn statement_is_no_op(_call: Call) -> Datum {
+    stack::is_no_op().into()
+}
+
+#[pg_guard]
 pub extern "C-unwind" fn close_statement(_call: Call) -> Datum {
     pg::require_superuser();
     stack::close_innermost();

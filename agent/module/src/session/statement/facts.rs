@@ -199,7 +199,14 @@ impl Facts {
                 (Kind::AT_AttachPartition, Node::Partition(attached)) => {
                     self.add_partition("attaches", "defines", attached.name())
                 }
-                (Kind::AT_DetachPartition, Node::Partition(detached)) => {
+                (
+                    Kind::AT_DetachPartition | Kind::AT_DetachPartitionFinalize,
+                    Node::Partition(detached),
+                ) => {
+                    self.flag(
+                        "finalizes",
+                        command.subtype == Kind::AT_DetachPartitionFinalize,
+                    );
                     self.flag("concurrently", detached.concurrent);
                     self.add_partition("detaches", "removes", detached.name());
                 }

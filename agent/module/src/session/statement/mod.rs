@@ -6,6 +6,8 @@ pub mod calls;
 pub mod clock;
 pub mod event_triggers;
 mod facts;
+mod first_commit;
+mod no_op;
 mod parser;
 mod portable;
 pub mod queried;

@@ -120,7 +120,10 @@ impl PortableText {
 
 fn detaches_concurrently(alter: Typed<pg_sys::AlterTableStmt>) -> bool {
     let mut commands = alter.cmds().commands();
-    commands.any(|it| matches!(it.def().node(), Node::Partition(detach) if detach.concurrent))
+    commands.any(|it| {
+        it.subtype == pg_sys::AlterTableType::AT_DetachPartitionFinalize
+            || matches!(it.def().node(), Node::Partition(detach) if detach.concurrent)
+    })
 }
 
 /// The locations at which `SESSION_USER` names a role. In an expression it stays as it is.

@@ -32,6 +32,14 @@ const EVALUATING: &[&CStr] = &[
     c"xmlbinary",
 ];
 
+/// Settings without which a build may fail or crawl. They travel under our prefix, because the receiver must limit them first.
+const RESOURCES: &[&CStr] = &[
+    c"maintenance_work_mem",
+    c"max_parallel_maintenance_workers",
+    c"max_parallel_workers_per_gather",
+    c"work_mem",
+];
+
 /// `current_setting()` with one and two arguments, and `pg_show_all_settings()`.
 const READERS: [u32; 3] = [2077, 3294, 2084];
 
@@ -53,7 +61,10 @@ impl Settings {
         let evaluating = EVALUATING.iter().map(|name| setting_entry(name));
         Settings {
             basic,
-            evaluating: evaluating.chain([clock::settings_entry()]).collect(),
+            evaluating: evaluating
+                .chain([clock::settings_entry()])
+                .chain(resource_entries())
+                .collect(),
             custom: custom_names()
                 .iter()
                 .map(|name| setting_entry(name))
@@ -117,6 +128,18 @@ fn is_ours(name: &[u8]) -> bool {
 
 fn setting_entry(name: &CStr) -> Vec<u8> {
     [name.to_bytes(), b"=", &pg::read_setting(name)].concat()
+}
+
+/// Leaves out what the server's configuration sets, which is sized for this machine.
+fn resource_entries() -> Vec<Vec<u8>> {
+    // SAFETY: each parameter has a name, and no library is loaded meanwhile.
+    let chosen = parameters::all().into_iter().filter_map(|it| unsafe {
+        ((*it).source >= GucSource::PGC_S_GLOBAL).then(|| CStr::from_ptr((*it).name))
+    });
+    chosen
+        .filter(|name| RESOURCES.contains(name))
+        .map(|name| [b"pgaa.", &setting_entry(name)[..]].concat())
+        .collect()
 }
 
 fn custom_names() -> Vec<CString> {

@@ -4,7 +4,7 @@ use super::facts::Facts;
 use super::portable::PortableText;
 use super::session::{self, Settings};
 use super::temporary::{self, Subject};
-use super::{adapt, clock, event_triggers, parser, role_clause, volatility};
+use super::{adapt, clock, event_triggers, first_commit, no_op, parser, role_clause, volatility};
 use crate::mesh::own_function::call_own_function;
 use crate::mesh::scope::{self, Identity, Scope};
 use crate::mesh::worker;
@@ -27,6 +27,8 @@ const LOCAL: &[NodeTag] = &[
     NodeTag::T_ReindexStmt,
 ];
 
+const PG_CONSTRAINT: Oid = Oid::from_u32(2606);
+
 struct Frame {
     /// These two are valid while the statement runs.
     planned: *mut pg_sys::PlannedStmt,
@@ -36,6 +38,8 @@ struct Frame {
     subject: Subject,
     /// The event triggers have nothing, or nothing more, to do for it.
     is_closed: bool,
+    /// It seemed to have nothing to do, and has created or dropped nothing so far.
+    is_no_op: bool,
     reads_settings: bool,
     /// A concurrent statement has several transactions.
     has_committed: bool,
@@ -123,6 +127,7 @@ pub unsafe extern "C-unwind" fn enter_statement(
                 || !large_objects::named_by(statement).is_empty(),
             reads_settings: session::copies_settings(statement),
             has_committed: false,
+            is_no_op: !scope::is_mesh_process() && no_op::is_likely(statement),
             captured: None,
             event_trigger: None,
         };
@@ -235,6 +240,10 @@ pub fn close_innermost() {
     with_innermost(|frame| frame.is_closed = true);
 }
 
+pub fn is_no_op() -> bool {
+    with_innermost(|frame| frame.is_no_op) == Some(true)
+}
+
 /// May the innermost statement have read a custom setting?
 pub fn has_read_settings() -> bool {
     with_innermost(|frame| frame.reads_settings) == Some(true)
@@ -329,22 +338,24 @@ fn on_transaction(event: pg_sys::XactEvent::Type) {
             clock::restore_times();
             index_builds::ignore_snapshots(false);
         }
-        // CREATE INDEX CONCURRENTLY commits its definition long before the event trigger that would refuse it.
-        pg_sys::XactEvent::XACT_EVENT_PRE_COMMIT if first_commit_of_index() => {
-            call_own_function(c"refuse_untrusted_index");
+        pg_sys::XactEvent::XACT_EVENT_PRE_COMMIT => {
+            if let Some(statement) = note_first_commit() {
+                first_commit::precede_commit(statement);
+            }
         }
+        pg_sys::XactEvent::XACT_EVENT_COMMIT if has_frames() => first_commit::follow_commit(),
         _ => {}
     }
 }
 
-fn first_commit_of_index() -> bool {
-    let is_first = |frame: &mut Frame| {
-        // SAFETY: the statement is running.
-        let tag = unsafe { (*(*frame.planned).utilityStmt).type_ };
+/// Returns the kind of the innermost statement, if that is being captured and hasn't committed before.
+fn note_first_commit() -> Option<NodeTag> {
+    with_innermost(|frame| {
         let is_first = !std::mem::replace(&mut frame.has_committed, true);
-        is_first && tag == NodeTag::T_IndexStmt && frame.captured.is_some()
-    };
-    with_innermost(is_first) == Some(true)
+        // SAFETY: the statement is running.
+        (is_first && frame.captured.is_some())
+            .then(|| unsafe { (*(*frame.planned).utilityStmt).type_ })
+    })?
 }
 
 fn on_subtransaction_abort(ended: pg_sys::SubTransactionId) {
@@ -377,6 +388,17 @@ unsafe extern "C-unwind" fn on_access(
     if access == pg_sys::ObjectAccessType::OAT_FUNCTION_EXECUTE {
         crate::session::home::fence_function(object);
         crate::session::builtins::note_use(object);
+    }
+    if matches!(
+        access,
+        pg_sys::ObjectAccessType::OAT_POST_CREATE | pg_sys::ObjectAccessType::OAT_DROP
+    ) {
+        // Temporary tables are dropped while the process exits.
+        let _ =
+            FRAMES.try_with(|frames| frames.borrow_mut().last_mut().map(|it| it.is_no_op = false));
+    }
+    if access == pg_sys::ObjectAccessType::OAT_POST_CREATE && class == PG_CONSTRAINT {
+        local_writes::note_constraint();
     }
     if large_objects::is_class(class) {
         large_objects::note_access(access, object);

@@ -291,6 +291,7 @@ async fn build_post_data(
         .foreign_keys
         .values()
         .chain(&plan.sequences)
+        .chain(plan.pending_detaches.values())
         .cloned()
         .collect();
     for (number, some) in statements.chunks(STATEMENTS_AT_ONCE).enumerate() {

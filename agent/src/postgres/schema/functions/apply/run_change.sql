@@ -106,6 +106,8 @@ BEGIN
             INSERT INTO pgaa.schema_index (node, number, problem) VALUES (NEW.node, NEW.number, SQLERRM);
             EXIT;
         WHEN OTHERS THEN
+            facts := facts || pg_catalog.jsonb_build_object('shortages', pgaa.fact_values(facts, 'shortages') || SQLSTATE);
+            CONTINUE WHEN pgaa.resource_settings(NEW.settings, pgaa.fact_values(facts, 'shortages')) IS NOT NULL;
             GET STACKED DIAGNOSTICS detail = PG_EXCEPTION_DETAIL;
             PERFORM pgaa.fail_change(NEW, SQLSTATE, SQLERRM, detail);
         END;

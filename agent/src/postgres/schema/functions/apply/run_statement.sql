@@ -13,10 +13,18 @@ BEGIN
     END IF;
     IF change.tag = 'CREATE INDEX' AND facts ? 'concurrently' THEN
         INSERT INTO pgaa.schema_index (node, number) VALUES (change.node, change.number);
+        DELETE FROM pgaa.invalid_index AS i WHERE facts -> 'defines' ? i.name::text AND i.relation = pgaa.target_of(facts);
         RETURN;
     ELSIF pgaa.awaits_index(change.tag, facts) AND NOT pgaa.outwait_index(change.tag, facts) THEN
         RAISE EXCEPTION 'indexes that were created before are not ready yet'
             USING ERRCODE = 'object_not_in_prerequisite_state';
+    ELSIF facts ?| '{concurrently, detaches}' THEN
+        PERFORM pgaa.apply_first_step(facts);
+        IF facts ? 'concurrently' THEN
+            RETURN;
+        END IF;
+    ELSIF facts ? 'defines' AND NOT facts ? 'renames' AND EXISTS (SELECT FROM pgaa.invalid_index) THEN
+        PERFORM pgaa.free_index_names(facts);
     ELSIF facts ? 'event_triggers' THEN
         -- Earlier releases left each node its own.
         IF change.tag = 'CREATE EVENT TRIGGER' THEN
@@ -32,7 +40,7 @@ BEGIN
         PERFORM pgaa.keep_former_names(facts);
     END IF;
     IF facts ? 'validates' THEN
-        PERFORM pgaa.adopt_validation(facts);
+        PERFORM pgaa.adopt_validation(facts) WHERE pgaa.author_had_all_rows(change, pgaa.target_of(facts));
     END IF;
     -- A sequence without a range of this node is the same on all nodes.
     IF change.tag = 'ALTER SEQUENCE' OR facts ? 'identity' THEN
@@ -41,7 +49,8 @@ BEGIN
     IF facts ?| '{to_integer, to_bigint}' THEN
         PERFORM pgaa.lift_limits(facts, false);
     END IF;
-    PERFORM pgaa.adopt_settings(change.author, change.settings);
+    PERFORM pgaa.adopt_settings(change.author,
+                                change.settings || pgaa.resource_settings(change.settings, pgaa.fact_values(facts, 'shortages')));
     -- Its author had them checked, perhaps against his temporary tables.
     PERFORM pg_catalog.set_config('check_function_bodies', 'off', true);
     PERFORM pg_catalog.set_config('pgaa.author', change.ordinal::text, true),

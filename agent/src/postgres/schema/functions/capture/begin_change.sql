@@ -1,5 +1,22 @@
 -- The event trigger before a statement. docs/design/schema-changes.md
 
+-- Does a statement that changes nothing here go on without the lease? Another node may have just dropped its object, so it waits
+-- for an ordinary hand-over, but not for a job. After that the session's next statements don't wait at all.
+CREATE OR REPLACE FUNCTION pgaa.skips_schema_lease() RETURNS boolean LANGUAGE plpgsql AS $function$
+DECLARE
+    setting text := pgaa.secret_setting('lease_busy_at');
+    now_s numeric := extract(epoch FROM pg_catalog.clock_timestamp());
+BEGIN
+    IF now_s - nullif(pg_catalog.current_setting(setting, true), '')::numeric < 10 THEN
+        RETURN pgaa.schema_lease_held() IS NULL;
+    ELSIF pgaa.await_schema_lease('1 s') THEN
+        RETURN false;
+    END IF;
+    PERFORM pg_catalog.set_config(setting, now_s::text, false);
+    RETURN true;
+END
+$function$;
+
 -- Waits for the lease, and notes what the statement is about to change.
 CREATE OR REPLACE FUNCTION pgaa.announce_change(tag text, facts jsonb) RETURNS void
     LANGUAGE plpgsql
@@ -17,7 +34,7 @@ BEGIN
     PERFORM pgaa.remember('outer', tag), pgaa.remember('rewritten', ''), pgaa.remember('unsent', ''), pgaa.remember('dropped', ''),
             pgaa.remember('dropped_fields', '');
     -- If it changes a permanent object after all, it waits for the lease at its end.
-    IF facts ?| '{temporary, mentions_temporary}' THEN
+    IF facts ?| '{temporary, mentions_temporary}' OR pgaa.statement_is_no_op() AND pgaa.skips_schema_lease() THEN
         RETURN;
     END IF;
     held := pgaa.schema_lease_held();
@@ -37,6 +54,13 @@ BEGIN
         PERFORM pgaa.refuse_repeated_migration(pgaa.statement_text());
     END IF;
     PERFORM pgaa.refuse_on_newer_server();
+    IF EXISTS (SELECT FROM pgaa.invalid_index) THEN
+        PERFORM pgaa.publish_index_states(false) WHERE NOT facts ? 'concurrently';
+        -- Up to 0.4.0 the agent has dropped a failed unique index, so scripts may simply create it again.
+        PERFORM pgaa.drop_invalid_index(n.index) FROM pgaa.noted_indexes() AS n
+          WHERE tag = 'CREATE INDEX' AND n.is_unique AND facts -> 'defines' ? n.name::text AND n.relation = pgaa.target_of(facts)
+            AND pgaa.is_owned_by_author(facts, n.relation);
+    END IF;
     IF tag = 'DROP OWNED' OR pg_catalog.starts_with(tag, 'DROP') AND pgaa.have_new_owners(pgaa.named_objects(facts)) THEN
         PERFORM pgaa.publish_owners();
     END IF;

@@ -68,6 +68,9 @@ BEGIN
     ELSIF NOT applied AND (pgaa.names_no_objects(tag) OR found.permanent > 0) THEN
         PERFORM pgaa.publish_change(tag, pgaa.statement_text(), found.objects, found.created, found.temporary > 0);
     END IF;
+    IF found.constrained IS NOT NULL AND EXISTS (SELECT FROM pgaa.invalid_index) THEN
+        PERFORM pgaa.follow_invalid_indexes(tag);
+    END IF;
     IF tag = 'COMMENT' AND found.objects IS NOT NULL THEN
         PERFORM pgaa.follow_comments(found.objects, NOT applied);
         PERFORM pgaa.refuse_nullable_counter(c.objid, c.objsubid) FROM pg_catalog.pg_event_trigger_ddl_commands() AS c
@@ -94,6 +97,8 @@ BEGIN
         RETURN;
     ELSIF pg_catalog.starts_with(TG_TAG, 'DROP') AND NOT pgaa.names_no_objects(TG_TAG) THEN
         -- end_drop() has done everything.
+        NULL;
+    ELSIF pgaa.statement_is_no_op() THEN
         NULL;
     ELSIF pg_catalog.current_setting('session_replication_role') OPERATOR(pg_catalog.<>) 'replica' THEN
         IF NOT pgaa.leaves_rows_alone(TG_TAG) THEN

@@ -26,6 +26,9 @@ BEGIN
             USING ERRCODE = 'object_not_in_prerequisite_state', HINT = 'Call no function in it that runs RESET ALL.';
     END IF;
     settings := pgaa.statement_settings(pgaa.nodes_without_module() IS NULL);
+    IF facts ? 'validates' THEN
+        settings := settings || pgaa.validation_proof(pgaa.with_heirs(objects));
+    END IF;
     IF tag IN ('CREATE TABLE', 'ALTER TABLE', 'CREATE SCHEMA') THEN
         PERFORM pgaa.refuse_unreplicable(objects);
     END IF;
@@ -73,7 +76,9 @@ BEGIN
                                     pgaa.remembered('replaced')) <> '' THEN
         PERFORM pgaa.publish_values(author, settings);
     END IF;
-    IF facts ?& '{detaches, concurrently}' THEN
+    -- Beside 0.4.0 the first commit isn't sent.
+    IF facts ? 'detaches' AND facts ?| '{concurrently, finalizes}'
+       AND NOT EXISTS (SELECT FROM pgaa.schema_change AS c WHERE c.statement = (SELECT pgaa.first_step_text(facts))) THEN
         PERFORM pgaa.record_change(author, settings, tag, c.statement, NULL)
            FROM pgaa.detached_check(pgaa.resolve(facts, pgaa.fact(facts, 'detaches'))) AS c(statement)
           WHERE c.statement IS NOT NULL;

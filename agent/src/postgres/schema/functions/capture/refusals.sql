@@ -2,7 +2,7 @@
 
 -- Fails if a node joins, for a statement that changes something or (`dropping`) drops it: end_change.sql calls it
 -- in event triggers. Objects of our own and pglogical's schema are nobody else's business, and a refreshed materialized
--- view is no change of structure.
+-- view is no change of structure. Outside of event triggers `dropping` is NULL.
 CREATE OR REPLACE FUNCTION pgaa.refuse_while_joining(tag text, dropping boolean) RETURNS void LANGUAGE plpgsql AS $function$
 DECLARE
     joining pgaa.joining;
@@ -12,6 +12,8 @@ BEGIN
      WHERE j.until OPERATOR(pg_catalog.>) pg_catalog.clock_timestamp();
     IF NOT FOUND OR pgaa.is_repacking() THEN
         RETURN;
+    ELSIF dropping IS NULL THEN
+        refused := true;
     ELSIF dropping THEN
         refused := EXISTS (
             SELECT FROM pg_catalog.pg_event_trigger_dropped_objects() AS o

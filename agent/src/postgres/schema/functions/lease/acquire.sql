@@ -127,3 +127,22 @@ BEGIN
     END LOOP;
 END
 $function$;
+
+-- Asks for the lease, and returns whether need_schema_lease() would now return at once.
+CREATE OR REPLACE FUNCTION pgaa.await_schema_lease(patience interval) RETURNS boolean LANGUAGE plpgsql AS $function$
+DECLARE
+    deadline timestamptz := pg_catalog.clock_timestamp() + patience;
+BEGIN
+    WHILE pgaa.schema_lease_held() IS NULL AND (SELECT u.last_value >= 0 FROM pgaa.schema_lease_until AS u) LOOP
+        IF pg_catalog.clock_timestamp() >= deadline THEN
+            -- This releases the lock, which the agent takes for a request.
+            RAISE EXCEPTION 'expired' USING ERRCODE = 'PGAA1';
+        END IF;
+        LOCK TABLE pgaa.schema_lease_use IN ROW SHARE MODE;
+        PERFORM pgaa.wake_schema_lease(), pg_catalog.pg_sleep(0.01);
+    END LOOP;
+    RETURN true;
+EXCEPTION WHEN SQLSTATE 'PGAA1' THEN
+    RETURN false;
+END
+$function$;

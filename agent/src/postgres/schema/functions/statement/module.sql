@@ -9,6 +9,9 @@ BEGIN
 END
 $function$;
 
+-- Does IF [NOT] EXISTS leave it nothing to do? Before the statement that is a forecast, and afterwards a fact.
+CREATE OR REPLACE FUNCTION pgaa.statement_is_no_op() RETURNS boolean LANGUAGE plpgsql AS 'BEGIN RETURN false; END';
+
 -- What later event triggers run is no part of the statement.
 CREATE OR REPLACE FUNCTION pgaa.close_statement() RETURNS void LANGUAGE plpgsql AS $function$
 BEGIN
@@ -28,7 +31,7 @@ BEGIN
 END
 $function$;
 
--- Its text for other nodes: without comments, SESSION_USER as a role, and CONCURRENTLY in DROP and DETACH. Elements that
+-- Its text for other nodes: without comments, SESSION_USER as a role, and CONCURRENTLY or FINALIZE in DROP and DETACH. Elements that
 -- are not NULL replace the word ON of an index without a name, the LIKE clauses of a table, or a computed bound.
 CREATE OR REPLACE FUNCTION pgaa.statement_text(replacements text[] DEFAULT NULL) RETURNS text LANGUAGE plpgsql AS $function$
 BEGIN
@@ -60,7 +63,7 @@ $function$;
 --   attaches, detaches      the partition, quoted
 --   computed_bound          the partition, quoted, if its bound has an expression
 --   event_triggers          those that it defines or drops
---   flags                   cascade, concurrently, conditional (IF [NOT] EXISTS), installs (an extension), large_object,
+--   flags                   cascade, concurrently, conditional (IF [NOT] EXISTS), finalizes, installs (an extension), large_object,
 --                           no_data, or_replace, renames, renames_tables, sets_logged, sets_owner, using_index, version
 CREATE OR REPLACE FUNCTION pgaa.describe(statement text, standard_strings boolean) RETURNS jsonb
     LANGUAGE plpgsql STABLE STRICT AS $function$

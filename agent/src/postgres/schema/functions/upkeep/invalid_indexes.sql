@@ -1,30 +1,72 @@
 -- What a failed CREATE INDEX CONCURRENTLY leaves behind.
 
--- Drops an index if it is invalid and nobody builds it, and returns the statement; else NULL. A build holds a lock on the table
+-- Does a session hold the lock that a concurrent build has?
+CREATE OR REPLACE FUNCTION pgaa.may_build_index(indexed oid) RETURNS boolean LANGUAGE plpgsql AS $function$
+BEGIN
+    RETURN EXISTS (SELECT FROM pg_catalog.pg_locks AS l JOIN pg_catalog.pg_database AS d ON d.oid = l.database
+                    WHERE l.relation = indexed AND d.datname = pg_catalog.current_database()
+                      AND l.mode = 'ShareUpdateExclusiveLock' AND l.pid <> pg_catalog.pg_backend_pid());
+END
+$function$;
+
+-- Is an index invalid, and does nobody build it? It then stays so until this transaction ends. A build holds a lock on the table
 -- until just before its last commit, and from then on a lock on the index's row of pg_index.
-CREATE OR REPLACE FUNCTION pgaa.drop_invalid_index(index oid) RETURNS text
+CREATE OR REPLACE FUNCTION pgaa.lock_abandoned_index(index oid) RETURNS boolean
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '200ms' SET session_replication_role = replica AS $function$
 DECLARE
     indexed regclass := (SELECT x.indrelid FROM pg_catalog.pg_index AS x WHERE x.indexrelid = index);
-    statement text;
 BEGIN
-    -- Applications would queue behind an attempt that is bound to fail.
-    IF indexed IS NULL OR EXISTS (
-           SELECT FROM pg_catalog.pg_locks AS l JOIN pg_catalog.pg_stat_activity AS a ON (a.pid, a.datid) = (l.pid, l.database)
-            WHERE l.relation = indexed AND a.datname = pg_catalog.current_database()
-              AND (l.mode = 'ShareUpdateExclusiveLock' OR a.xact_start < pg_catalog.now() - interval '2 s')) THEN
-        RETURN NULL;
+    IF indexed IS NULL OR pgaa.may_build_index(indexed) THEN
+        RETURN false;
     END IF;
     -- Takes SHARE UPDATE EXCLUSIVE and changes nothing. LOCK refuses materialized views.
     EXECUTE pg_catalog.format('ALTER TABLE %s RESET (pgaa_never_set)', indexed);
-    SELECT pg_catalog.format('DROP INDEX %s', x.indexrelid::regclass) INTO statement
-      FROM pg_catalog.pg_index AS x WHERE x.indexrelid = index AND NOT x.indisvalid FOR UPDATE NOWAIT;
-    IF FOUND THEN
+    PERFORM FROM pg_catalog.pg_index AS x WHERE x.indexrelid = index AND NOT x.indisvalid FOR UPDATE NOWAIT;
+    RETURN FOUND;
+EXCEPTION WHEN lock_not_available OR undefined_table OR invalid_schema_name THEN
+    RETURN false;
+END
+$function$;
+
+-- Drops such an index on this node, and returns the statement; else NULL.
+CREATE OR REPLACE FUNCTION pgaa.drop_invalid_index(index oid) RETURNS text
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '200ms' SET session_replication_role = replica AS $function$
+DECLARE
+    statement text;
+BEGIN
+    -- Applications would queue behind an attempt that is bound to fail.
+    IF EXISTS (SELECT FROM pg_catalog.pg_locks AS l
+                 JOIN pg_catalog.pg_stat_activity AS a ON (a.pid, a.datid) = (l.pid, l.database)
+                 JOIN pg_catalog.pg_index AS x ON x.indrelid = l.relation AND x.indexrelid = index
+                WHERE a.datname = pg_catalog.current_database() AND a.xact_start < pg_catalog.now() - interval '2 s') THEN
+        RETURN NULL;
+    ELSIF pgaa.lock_abandoned_index(index) THEN
+        statement := pg_catalog.format('DROP INDEX %s', index::regclass);
         EXECUTE statement;
     END IF;
     RETURN statement;
 EXCEPTION WHEN lock_not_available OR undefined_table OR invalid_schema_name THEN
     RETURN NULL;
+END
+$function$;
+
+-- Stops the maintenance of such indexes if they are unique, because they would refuse rows that other nodes accept. REINDEX and
+-- DROP INDEX still work. Returns their names.
+CREATE OR REPLACE FUNCTION pgaa.disable_abandoned_indexes() RETURNS SETOF text
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+    index regclass;
+BEGIN
+    FOR index IN
+        SELECT x.indexrelid FROM pg_catalog.pg_index AS x
+         WHERE NOT x.indisvalid AND x.indisready AND x.indisunique
+           AND EXISTS (SELECT FROM pglogical.replication_set_table AS t WHERE t.set_reloid = x.indrelid)
+           AND EXISTS (SELECT FROM pg_catalog.pg_class AS c WHERE c.oid = x.indexrelid AND c.relkind = 'i')
+    LOOP
+        CONTINUE WHEN NOT pgaa.lock_abandoned_index(index);
+        UPDATE pg_catalog.pg_index AS x SET indisready = false WHERE x.indexrelid = index;
+        RETURN NEXT index::text;
+    END LOOP;
 END
 $function$;
 

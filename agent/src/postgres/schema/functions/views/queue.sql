@@ -129,6 +129,9 @@ BEGIN
         -- CONCURRENTLY needs a temporary table, and compares rows.
         EXCEPTION WHEN insufficient_privilege OR undefined_function THEN
             PERFORM pgaa.run_refresh(next, false);
+        WHEN insufficient_resources OR program_limit_exceeded THEN
+            PERFORM pgaa.adjust_resources(ARRAY['53000', SQLSTATE]);
+            PERFORM pgaa.run_refresh(next, true);
         END;
     END LOOP;
     DELETE FROM pgaa.view_refresh AS r WHERE r.id = ANY (requests) AND r.state <> 'sent' AND r.id <> latest.id;
