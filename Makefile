@@ -99,6 +99,7 @@ packages:
 
 scenario-packages:
 	@.ci/install-packages $(SCENARIO_PACKAGES)
+	@.ci/install-pgvector
 	@.ci/unpack-chrony
 	@.ci/python-packages
 

@@ -6,6 +6,7 @@ mod catalog;
 mod checks;
 mod concurrent;
 mod faults;
+mod jobs;
 mod journal;
 mod merges;
 mod model;

@@ -5,6 +5,8 @@ mod generated;
 mod locks;
 mod messages;
 mod prefetch;
+mod resources;
+mod search;
 mod statistics;
 mod twin;
 mod types;

@@ -5,6 +5,7 @@ mod formats;
 mod neglected;
 mod reindexed;
 mod shop;
+mod stuck;
 
 use crate::{ASSEMBLY_MAX, RECOVERY_MAX, seconds};
 use anyhow::{Result, ensure};

@@ -1,5 +1,8 @@
 //! Random migrations with data do on every node what they do on a plain server: see `docs/design/judge.md`.
 
+mod cancel;
+
+use crate::home::{HOME_MODE, await_home};
 use crate::judge::{is_wrapped, seeds, wrap_around};
 use crate::{ASSEMBLY_MAX, seconds};
 use anyhow::{Context, Result, ensure};
@@ -8,6 +11,8 @@ use pgaa_harness::cluster::Cluster;
 use pgaa_harness::command::{output, run};
 use pgaa_harness::node::{APPLICATION, DATABASE, Node};
 use pgaa_harness::scenario::play_unstarted;
+use rand::SeedableRng;
+use rand::rngs::StdRng;
 
 const STEPS: usize = 60;
 
@@ -23,7 +28,10 @@ const PREPARE: &str = "
 
 const RESET: &str = "
     drop schema if exists judged_1, judged_2 cascade; create schema judged_1; create schema judged_2;
-    grant all on schema judged_1, judged_2 to heir";
+    grant all on schema judged_1, judged_2 to heir;
+    create table judged_1.event (id int primary key, a int) partition by range (id);
+    create table judged_1.early partition of judged_1.event for values from (0) to (1500);
+    create table judged_1.late partition of judged_1.event for values from (1500) to (9000)";
 
 /// A query for all rows of all tables.
 const ROWS: &str = "
@@ -45,9 +53,9 @@ fn random_migrations_do_what_they_do_on_a_plain_server() -> Result<()> {
             start(cluster)?;
             for seed in rest.iter().take(SEEDS_PER_MESH) {
                 begun += 1;
-                let members = &cluster.each::<5>()?[..3];
+                let members = &members(cluster)?;
                 let (outcome, tasks) =
-                    administrator::during(members, *seed, || run_seed(cluster, *seed));
+                    administrator::during(members, *seed, || run_seed(cluster, *members, *seed));
                 eprintln!("{}", tasks.join("\n"));
                 outcome?;
                 ensure_same(cluster, members)?;
@@ -69,10 +77,28 @@ fn random_migrations_do_what_they_do_on_a_plain_server() -> Result<()> {
     Ok(())
 }
 
+fn has_one_writer() -> bool {
+    std::env::var_os("ONE_WRITER").is_some()
+}
+
+/// The first one takes writes.
+fn members(cluster: &Cluster) -> Result<[&Node; 3]> {
+    let [a, b, c, _, _] = cluster.each()?;
+    let mut members = [a, b, c];
+    if has_one_writer() {
+        let home = await_home(cluster, &members)?;
+        members.sort_by_key(|it| it.name() != home.name());
+    }
+    Ok(members)
+}
+
 fn start(cluster: &Cluster) -> Result<()> {
     let [a, b, c, joiner, plain] = cluster.each()?;
     for node in [a, b, c, joiner] {
         node.configure_agent(&cluster.config(3))?;
+        if has_one_writer() {
+            node.amend_agent(&format!("{HOME_MODE}streaming_kb = 64\n"))?;
+        }
     }
     plain.amend("postgresql.conf", "listen_addresses = '*'\n")?;
     plain.amend("pg_hba.conf", "host all all 10.77.0.0/24 trust\n")?;
@@ -89,19 +115,26 @@ fn start(cluster: &Cluster) -> Result<()> {
     plain.sql(PREPARE)?;
     plain.sql(include_str!("generator.sql"))?;
     [a, b, c].into_iter().try_for_each(administrator::prepare)?;
-    a.sql(PREPARE).map(drop)
+    members(cluster)?[0].sql(PREPARE).map(drop)
 }
 
 /// The third node is down in the middle of the seed.
-fn run_seed(cluster: &Cluster, seed: u64) -> Result<()> {
-    let [a, b, c, _, plain] = cluster.each()?;
+fn run_seed(cluster: &Cluster, [a, b, c]: [&Node; 3], seed: u64) -> Result<()> {
+    let [.., plain] = cluster.each::<5>()?;
     plain.application_sql(RESET)?;
     plain.application_sql(&format!("call judge.generate({seed}, {STEPS})"))?;
-    let steps = plain.sql("select state || statement from judge.step order by number")?;
-    let steps: Vec<(&str, &str)> = steps.lines().map(|step| step.split_at(5)).collect();
+    let steps = plain.sql("select statement from judge.step order by number")?;
+    let steps: Vec<&str> = steps.lines().collect();
+    // The generator can't run concurrent statements as they are.
+    plain.application_sql(RESET)?;
     a.application_sql(RESET)?;
-    let mut previous = a;
-    for (turn, (steps, node)) in steps.chunks(TURN).zip([a, c, b, a, b, c]).enumerate() {
+    let (mut previous, mut random) = (a, StdRng::seed_from_u64(seed));
+    let authors = if has_one_writer() {
+        [a; 6]
+    } else {
+        [a, c, b, a, b, c]
+    };
+    for (turn, (steps, node)) in steps.chunks(TURN).zip(authors).enumerate() {
         if turn == 5 {
             c.start_postgres()?;
         }
@@ -110,10 +143,11 @@ fn run_seed(cluster: &Cluster, seed: u64) -> Result<()> {
             catch_up(cluster, a, previous)?;
             c.stop_postgres()?;
         }
-        for (wanted, statement) in steps {
+        for statement in steps {
+            let (wanted, _) = outcome(plain, statement, 0)?;
             eprintln!("{} {wanted}: {statement}", node.name());
-            let (state, message) = outcome(node, statement)?;
-            ensure!(state == *wanted, "{statement}: {message}, not {wanted}");
+            let (state, message) = cancel::run_interrupted(node, statement, &mut random)?;
+            ensure!(state == wanted, "{statement}: {message}, not {wanted}");
         }
         previous = node;
     }
@@ -121,9 +155,17 @@ fn run_seed(cluster: &Cluster, seed: u64) -> Result<()> {
 }
 
 /// The SQLSTATE of a transaction, with its message.
-fn outcome(node: &Node, statement: &str) -> Result<(String, String)> {
+fn outcome(node: &Node, statement: &str, timeout_ms: u32) -> Result<(String, String)> {
     let mut psql = node.application(node, "psql");
-    psql.args(["-Xq", "-v", "VERBOSITY=verbose", "-c", statement]);
+    psql.args([
+        "-Xq",
+        "-v",
+        "VERBOSITY=verbose",
+        "-c",
+        &format!("set statement_timeout = {timeout_ms}"),
+        "-c",
+        statement,
+    ]);
     let ended = output(&mut psql)?;
     let message = String::from_utf8_lossy(&ended.stderr).into_owned();
     let state = if ended.status.success() {
@@ -134,10 +176,6 @@ fn outcome(node: &Node, statement: &str) -> Result<(String, String)> {
             .and_then(|(_, rest)| rest.get(..5))
     };
     let state = state.with_context(|| message.clone())?.to_owned();
-    // As on one server, maintenance can deadlock with a statement.
-    if state == "40P01" {
-        return outcome(node, statement);
-    }
     Ok((state, message))
 }
 

@@ -2,9 +2,11 @@
 
 mod backlog;
 mod confirmations;
+pub mod fallback;
 mod limits;
 mod migrations;
 mod running;
+mod validation;
 
 use crate::receiver::ensure_stream_sufficed;
 use crate::{ASSEMBLY_MAX, RECOVERY_MAX};
@@ -38,7 +40,8 @@ fn play_with<const N: usize>(
     })
 }
 
-fn start<'a, const N: usize>(cluster: &'a Cluster, settings: &str) -> Result<[&'a Node; N]> {
+/// Boots a mesh as [`play_with`] does.
+pub fn start<'a, const N: usize>(cluster: &'a Cluster, settings: &str) -> Result<[&'a Node; N]> {
     let mut nodes: [&Node; N] = cluster.each()?;
     nodes
         .iter()
