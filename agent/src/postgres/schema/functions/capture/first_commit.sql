@@ -42,10 +42,11 @@ BEGIN
         ON CONFLICT (relation, name) DO UPDATE SET search_path = excluded.search_path, is_unsent = excluded.is_unsent;
     IF is_sent AND tag <> 'CREATE INDEX' THEN
         PERFORM pgaa.need_schema_lease();
-        PERFORM pgaa.record_change(author, pgaa.statement_settings(true), tag, pgaa.first_step_text(facts), NULL);
+        -- A partition whose detach is pending can't be altered, so its constraint goes first.
         PERFORM pgaa.record_change(author, pgaa.statement_settings(true), tag, pgaa.detached_check(detached), NULL)
           WHERE EXISTS (SELECT FROM pg_catalog.pg_constraint AS k
                          WHERE k.conrelid = detached AND k.contype = 'c' AND k.xmin = pg_catalog.pg_current_xact_id()::xid);
+        PERFORM pgaa.record_change(author, pgaa.statement_settings(true), tag, pgaa.first_step_text(facts), NULL);
         SET CONSTRAINTS pgaa.confirm_lease IMMEDIATE;
     END IF;
 END
