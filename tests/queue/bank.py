@@ -7,7 +7,6 @@ They know nothing of the mesh. After an error they connect again, as under a sup
 """
 
 import asyncio
-import contextlib
 import logging
 import random
 import sys
@@ -63,8 +62,13 @@ async def transfer():
 
 async def supervise(program):
     while True:
-        with contextlib.suppress(psycopg.Error, procrastinate.exceptions.ConnectorException):
+        try:
             await program()
+        except (psycopg.Error, procrastinate.exceptions.ConnectorException) as error:
+            cause = error if isinstance(error, psycopg.Error) else error.__cause__
+            # Lost connections, rollbacks, a full disk, and a node that is not the home.
+            if not (getattr(cause, "sqlstate", None) or "08").startswith(("08", "40", "53", "57", "25006")):
+                raise
         await asyncio.sleep(0.02)
 
 

@@ -101,7 +101,7 @@ impl Lines {
     }
 }
 
-fn render_config(
+pub(super) fn render_config(
     settings: &Settings,
     own: Option<&Stanza>,
     directory: &Path,

@@ -1,6 +1,6 @@
-//! Each stanza's [`Coverage`], in a file of the repository.
+//! Each stanza's [`Coverage`] and the mesh's heartbeat, in files of the repository.
 //!
-//! The file lies outside the stanza, because pgBackRest creates no stanza in a directory that has files. It holds only times, and
+//! The file lies outside the stanza, because pgBackRest creates no stanza in a directory that has files. It holds no secret, and
 //! isn't encrypted: pgBackRest decrypts nothing outside of stanzas.
 
 use super::error::BackupError;
@@ -9,11 +9,14 @@ use super::{PgBackRest, REQUEST_TIME_MAX};
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use pgaa_core::backup::Stanza;
 use pgaa_core::backup::coverage::Coverage;
+use pgaa_core::time::Wall;
 use serde::Serialize;
 use std::fs::File;
 use std::io::{self, Seek};
 
-fn coverage_path(stanza: &Stanza) -> String {
+const HEARTBEAT: &str = "coverage/heartbeat.json";
+
+pub(super) fn coverage_path(stanza: &Stanza) -> String {
     format!("coverage/{stanza}.json")
 }
 
@@ -45,6 +48,30 @@ impl PgBackRest {
             ..coverage.clone()
         };
         self.put(&coverage_path(own), &coverage).await
+    }
+
+    /// Shows new machines that the mesh is running.
+    pub async fn store_heartbeat(&self, now: Wall) -> Result<(), BackupError> {
+        if super::info::parse_directories(&self.list("archive").await?)?.is_empty() {
+            return Ok(());
+        }
+        self.put(HEARTBEAT, &now).await
+    }
+
+    /// The last heartbeat, by its writer's clock.
+    pub async fn heartbeat(&self) -> Result<Option<Wall>, BackupError> {
+        if !self.list("coverage").await?.contains("heartbeat.json\"") {
+            return Ok(None);
+        }
+        let stored = self
+            .run(
+                &["repo-get", HEARTBEAT],
+                &raw_option(),
+                REQUEST_TIME_MAX,
+                Priority::Usual,
+            )
+            .await?;
+        Ok(serde_json::from_str(&stored.stdout).ok())
     }
 
     /// Writes a small file outside of the stanzas.

@@ -6,6 +6,7 @@
 mod conf;
 mod coverage;
 mod error;
+mod former;
 mod info;
 mod listing;
 mod run;
@@ -60,14 +61,21 @@ impl PgBackRest {
     /// The one that the settings name; `None` when backups are off. Nothing is written or run.
     #[must_use]
     pub fn new(settings: &Settings) -> Option<PgBackRest> {
-        settings.backup.repository.as_ref()?;
+        settings
+            .backup
+            .repository
+            .as_ref()
+            .map(|_| PgBackRest::of_node(settings))
+    }
+
+    fn of_node(settings: &Settings) -> PgBackRest {
         let directory = settings.paths.state_dir.join("backup");
-        Some(PgBackRest {
+        PgBackRest {
             program: settings.backup.program.clone(),
             config: directory.join("pgbackrest.conf"),
             directory,
             settings: settings.clone(),
-        })
+        }
     }
 
     /// The generated configuration file. `[global]` names the repository, so that every stanza in
@@ -87,16 +95,15 @@ impl PgBackRest {
         if !conf::has_all_secrets(&self.settings, &self.config) {
             return Ok(self);
         }
-        let own = PgBackRest {
-            config: self.directory.join("restore.conf"),
-            ..self
-        };
-        own.write_config(None).map(|_| own)
+        let config = self.directory.join("restore.conf");
+        conf::write_if_changed(&self.settings, None, &self.directory, &config)?;
+        Ok(self.with_config(config))
     }
 
     /// Writes the configuration file, for this node's stanza where it is known. Says whether it changed. Secrets are
     /// read each time, so a new one takes effect without a restart.
     pub fn write_config(&self, own: Option<&Stanza>) -> Result<bool, BackupConfError> {
+        self.keep_former(conf::render_config(&self.settings, own, &self.directory)?.as_bytes())?;
         conf::write_if_changed(&self.settings, own, &self.directory, &self.config_file())
     }
 
@@ -177,12 +184,12 @@ impl PgBackRest {
             .map(drop)
     }
 
-    /// Takes a backup of this node, at low priority. Returns when it is complete, and old backups have expired.
+    /// Takes a backup of this node, at low priority. Returns when it is complete, and with `may_expire` old backups have expired.
     /// Dropping it asks pgBackRest to stop: what it has copied is taken up by the next backup.
     pub async fn backup(
         &self,
         own: &Stanza,
-        kind: BackupKind,
+        (kind, may_expire): (BackupKind, bool),
         notes: &BackupNotes,
         progress: OnProgress<'_>,
     ) -> Result<(), BackupError> {
@@ -196,6 +203,7 @@ impl PgBackRest {
             "--log-level-stderr=detail".to_owned(),
         ];
         options.extend(notes.options());
+        options.extend((!may_expire).then(|| "--no-expire-auto".to_owned()));
         let config = self.config_file();
         let invocation = self.invocation(&config, &["backup"], &options, Priority::Low);
         run::run_pgbackrest(invocation, BACKUP_MAX, progress)

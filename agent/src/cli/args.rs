@@ -261,9 +261,9 @@ pub enum NodeCommand {
     /// subscriptions on all nodes, and the node joins like a new machine, with the rows of the mesh. Rows that only
     /// this node had remain only in that file; read it with `pg_restore`.
     ///
-    /// You can also use it where another node's schema change fails. The node first sends its own changes to all
-    /// others, and is then copied from the node that made the schema change. In all other cases the command refuses
-    /// to run.
+    /// You can also use it on any member, for example one with damaged pages, or where another node's schema change fails.
+    /// The node first sends its own changes to all others, and is then copied from a healthy member, or from the one that
+    /// made the schema change. All members must be running.
     Reinit {
         /// The name of this node, to confirm that its database is replaced
         node: String,

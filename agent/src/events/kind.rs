@@ -64,6 +64,10 @@ pub enum EventKind {
     Exported,
     /// The agent dropped a replication slot that retained too much WAL. The slot's node has to resynchronise.
     SlotDropped,
+    /// The agent ended a session, because its transaction retained nearly all the WAL that there is room for.
+    WalHolderEnded,
+    /// A move of the backups can't be recorded in their former repository. An automatic restore from there would lose the later commits.
+    BackupMoveUnrecorded,
     /// This node has a new address.
     AddressChanged,
     /// All members are upgraded: run each schema change on one node from now on.
@@ -212,6 +216,8 @@ impl EventKind {
             | Self::Copied
             | Self::Quarantined
             | Self::SlotDropped
+            | Self::WalHolderEnded
+            | Self::BackupMoveUnrecorded
             | Self::ApplyStuck
             | Self::RowsDiffer
             | Self::ClocksApart

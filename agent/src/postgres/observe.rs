@@ -19,6 +19,7 @@ use crate::postgres::client::pool::{Pool, supported_format};
 use crate::postgres::ddl::Ddl;
 use crate::postgres::replication::Replication;
 use pgaa_core::ids::{DataEpoch, Lsn, NodeId};
+use pgaa_core::observed::storage::StorageFacts;
 use pgaa_core::observed::{
     Fact, HeartbeatFacts, PostgresFacts, RoleFacts, SlotFacts, SubscriptionFacts,
 };
@@ -29,7 +30,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio_postgres::Row;
-use tokio_postgres::types::PgLsn;
+use tokio_postgres::types::{Json, PgLsn};
 use uuid::Uuid;
 
 /// The maximum age of an observation's slow part. Bounds how late a change is seen that leaves no trace in the
@@ -306,6 +307,9 @@ impl Observer {
         self.refresh_structure(watch, session, fingerprint, glance, &mut facts)
             .await?;
         facts.queued_indexes = self.ddl.queued_indexes(session).await?;
+        if self.pool.migrated.load(Ordering::Relaxed) {
+            facts.storage = read_storage(session).await?;
+        }
         Ok(facts)
     }
 
@@ -555,6 +559,11 @@ async fn read_local(session: &Session) -> Result<Local, SqlError> {
     Ok((epoch.map(DataEpoch), name.zip(dsn)))
 }
 
+async fn read_storage(session: &Session) -> Result<StorageFacts, SqlError> {
+    let sql = sql!("storage");
+    scalar(sql.name, &session.row(&sql, &[]).await?).map(|Json(facts)| facts)
+}
+
 async fn read_slots(session: &Session) -> Result<BTreeMap<String, SlotFacts>, SqlError> {
     let sql = sql!("slots");
     let rows = session.rows(&sql, &[]).await?;
@@ -563,6 +572,7 @@ async fn read_slots(session: &Session) -> Result<BTreeMap<String, SlotFacts>, Sq
             active: column(sql.name, row, "active")?,
             wal_status: column(sql.name, row, "wal_status")?,
             retained_bytes: column::<i64>(sql.name, row, "retained_bytes")?.unsigned_abs(),
+            pinned_bytes: column::<i64>(sql.name, row, "pinned_bytes")?.unsigned_abs(),
             confirmed: to_lsn(column(sql.name, row, "confirmed")?),
             sender: column(sql.name, row, "active_pid")?,
             recreated: false,

@@ -14,6 +14,7 @@ use pgaa_core::cluster::roster::Roster;
 use pgaa_core::ids::ClusterId;
 use pgaa_core::restore::{Target, Unreachable, nearest_backup};
 use pgaa_core::time::Wall;
+use std::path::PathBuf;
 
 /// The mesh and the moment to restore.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,6 +38,8 @@ pub struct ChosenBackup {
     pub ancestors: Vec<ClusterId>,
     /// Does the server on this machine archive to that stanza?
     pub is_archived_here: bool,
+    /// The configuration of a former repository, if the backup is in one.
+    pub former: Option<PathBuf>,
 }
 
 impl ChosenBackup {
@@ -44,6 +47,15 @@ impl ChosenBackup {
     #[must_use]
     pub fn warning(&self, target: Target) -> Option<String> {
         let coverage = self.contents.coverage.as_ref()?;
+        if let Some(place) = coverage
+            .moved_to
+            .as_ref()
+            .filter(|_| target == Target::Latest)
+        {
+            return Some(format!(
+                "warning: the mesh has moved its backups to {place}, so its later commits are missing"
+            ));
+        }
         let at = match target {
             Target::Time(us) => Wall(us / 1_000),
             Target::Latest => coverage.until,
@@ -69,8 +81,33 @@ pub async fn choose_backup(
     program: &PgBackRest,
     source: &RestoreSource,
 ) -> anyhow::Result<ChosenBackup> {
-    let mut contents = program.contents().await?;
-    let here = archived_here(&Postgres::new(settings), &contents).await;
+    let current = async {
+        let contents = program.contents().await?;
+        let here = archived_here(&Postgres::new(settings), &contents).await;
+        choose_among(settings, contents, here, source)
+    }
+    .await;
+    if current.is_err() && source.target != Target::Latest {
+        for former in PgBackRest::former(settings) {
+            let contents = former.contents().await.unwrap_or_default();
+            if let Ok(chosen) = choose_among(settings, contents, None, source) {
+                return Ok(ChosenBackup {
+                    former: Some(former.config_file()),
+                    ..chosen
+                });
+            }
+        }
+    }
+    current
+}
+
+/// `here` is the stanza that this machine's server archives to.
+fn choose_among(
+    settings: &Settings,
+    mut contents: Vec<StanzaContents>,
+    here: Option<Stanza>,
+    source: &RestoreSource,
+) -> anyhow::Result<ChosenBackup> {
     for own in contents
         .iter_mut()
         .filter(|it| Some(&it.stanza) == here.as_ref())
@@ -95,6 +132,7 @@ pub async fn choose_backup(
         contents: contents.clone(),
         backup: backup.clone(),
         ancestors: mesh.ancestry(),
+        former: None,
         is_archived_here: here.as_ref() == Some(stanza),
     })
 }

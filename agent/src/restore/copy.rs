@@ -60,6 +60,13 @@ pub async fn restore_copy(
         ),
     };
     let stanza = side.scratch().manifest().stanza.clone();
+    let program = program.with_config(
+        side.scratch()
+            .manifest()
+            .former
+            .clone()
+            .unwrap_or_else(|| program.config_file()),
+    );
     if side.scratch().manifest().stage == RestoreStage::Restoring {
         let clocks = Clocks::start();
         failpoint::reached("restore_made").await;
@@ -75,8 +82,17 @@ pub async fn restore_copy(
         RestorePurpose::Passing => CopyDurability::No,
     };
     let restore_command = restore_command(&program, &side, &stanza);
-    side.configure(&restore_command, lasting)?;
-    side.start().await?;
+    loop {
+        let limit = side.prepared_transactions()?;
+        side.configure(&restore_command, lasting)?;
+        match side.start().await {
+            // Replay writes a limit that was raised after the backup into the control file, and fails when the old one is reached.
+            Err(_) if side.prepared_transactions()? > limit => {
+                on_progress("replaying WAL with a raised limit")
+            }
+            started => break started?,
+        }
+    }
     // Its next start needs no recovery.
     side.configure(&restore_command, lasting)?;
     Ok(side)
@@ -185,7 +201,7 @@ async fn create_scratch(
         stanza,
         &backup.label,
     )?;
-    scratch.set_mesh(request.source.mesh.clone(), chosen.ancestors)?;
+    scratch.set_source(request.source.mesh.clone(), chosen.ancestors, chosen.former)?;
     Ok(scratch)
 }
 

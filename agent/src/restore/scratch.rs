@@ -131,6 +131,9 @@ pub struct Manifest {
     /// The ancestors of a mesh that is founded from it.
     #[serde(default)]
     pub ancestors: Vec<ClusterId>,
+    /// The configuration of a former repository, if the backup is in one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub former: Option<PathBuf>,
 }
 
 /// The directory, locked.
@@ -180,6 +183,7 @@ impl Scratch {
                 recovered_to: None,
                 mesh: None,
                 ancestors: Vec::new(),
+                former: None,
             },
             lock,
         };
@@ -246,11 +250,13 @@ impl Scratch {
     }
 
     /// Notes which mesh it comes from.
-    pub fn set_mesh(
+    pub fn set_source(
         &mut self,
         named: Option<String>,
         ancestors: Vec<ClusterId>,
+        former: Option<PathBuf>,
     ) -> Result<(), ScratchError> {
+        self.manifest.former = former;
         (self.manifest.mesh, self.manifest.ancestors) = (named, ancestors);
         self.save()
     }

@@ -224,7 +224,7 @@ impl RestoredInstance {
     }
 
     /// How many prepared transactions the backed-up server may hold.
-    fn prepared_transactions(&self) -> anyhow::Result<u32> {
+    pub(super) fn prepared_transactions(&self) -> anyhow::Result<u32> {
         let mut command = self.program("pg_controldata")?;
         command.env("LC_ALL", "C").arg(self.scratch.path("data"));
         let printed = run_to_end(&mut command, CONTROL_MAX)?;

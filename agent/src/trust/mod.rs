@@ -39,7 +39,7 @@ pub fn key_print(public_key: &[u8]) -> KeyPrint {
     KeyPrint(sha256(public_key))
 }
 
-fn sha256(bytes: &[u8]) -> [u8; 32] {
+pub(crate) fn sha256(bytes: &[u8]) -> [u8; 32] {
     let digest = digest::digest(&digest::SHA256, bytes);
     let mut sum = [0; 32];
     sum.copy_from_slice(digest.as_ref());

@@ -70,8 +70,6 @@ fn all_receivers_are_copied_from_the_author_and_keep_their_writes() -> Result<()
              insert into stock select n, n || ' kg' from generate_series(1, 5) as n;
              insert into note values (1, 'first'), (2, 'first'), (3, 'first')",
         )?;
-        let refused = b.order(&["node", "reinit", "b"]);
-        ensure!(refused.is_err(), "a healthy node is emptied");
         cluster.change_schema(crate::late_stream::SCHEMA)?;
         // These changes are older than the statement, and reach its author after it.
         let lock = crate::late_stream::hold(b, a)?;

@@ -18,6 +18,7 @@ mod django;
 mod durability;
 mod every_backend;
 mod every_row;
+mod evidence;
 mod expelling;
 mod failed_statements;
 mod failover;

@@ -95,11 +95,6 @@ fn its_operator_gives_it_up(cluster: &Cluster, c: &Node) -> Result<()> {
         c.order(&["node", "reinit", "a"]).is_err(),
         "another was named"
     );
-    let member = &cluster.nodes()[0];
-    ensure!(
-        member.order(&["node", "reinit", member.name()]).is_err(),
-        "a member gave itself up"
-    );
     is_apart(c)?;
     c.order(&["node", "reinit", "c"])?;
     cluster.eventually(RECOVERY_MAX, "c is a member again", Cluster::assembled)?;

@@ -23,7 +23,7 @@ const DISK_MB: u64 = 320;
 const PACE: Duration = Duration::from_millis(200);
 
 /// Puts the WAL of a node that doesn't run on a disk of its own.
-fn small_disk(node: &Node) -> Result<SmallDisk> {
+pub(crate) fn small_disk(node: &Node) -> Result<SmallDisk> {
     let data = node.data_directory();
     let wal = data.with_file_name("wal");
     let text = |path: &Path| path.to_string_lossy().into_owned();

@@ -444,7 +444,11 @@ impl HomeLeaseHost for Agent {
             .await
     }
 
-    async fn begin_term(&self, _values: Vec<String>, _gap: bool) -> Option<()> {
+    async fn begin_term(
+        &self,
+        _values: Vec<String>,
+        _succession: pgaa_core::failover::home_lease::Succession,
+    ) -> Option<()> {
         Some(())
     }
 }

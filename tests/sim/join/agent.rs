@@ -454,6 +454,7 @@ impl World {
             | Action::WriteSettings
             | Action::RestartPostgres { .. }
             | Action::GiveUpSlot { .. }
+            | Action::EndTransaction { .. }
             | Action::SetRoutes { .. }
             | Action::Checkpoint
             | Action::EnsureLocalNode

@@ -157,6 +157,7 @@ fn slot_facts(slot: &Slot, made_anew: bool) -> SlotFacts {
             .map(|sender| i32::try_from(sender % 1_000_000).unwrap_or(0)),
         wal_status: "reserved".to_owned(),
         retained_bytes: 0,
+        pinned_bytes: 0,
         confirmed: Lsn(slot.confirmed),
         recreated: made_anew,
     }

@@ -356,6 +356,7 @@ fn slot_facts(slot: &Slot, retained_bytes: u64) -> SlotFacts {
         sender: slot.sender.map(|sender| sender.pid),
         wal_status: "reserved".to_owned(),
         retained_bytes,
+        pinned_bytes: 0,
         confirmed: position(slot.confirmed),
         recreated: false,
     }

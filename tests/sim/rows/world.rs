@@ -336,6 +336,7 @@ impl World {
             }),
             deleted_us: suspect.deleted_us,
             deletes_since_us: None,
+            bulk_deleted_us: None,
             ordered: suspect.ordered_us.is_some(),
             skipped_us: suspect.skipped_us,
         }

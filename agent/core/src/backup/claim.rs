@@ -76,6 +76,7 @@ impl BackupAnnouncement {
     pub fn coverage(&self) -> Option<Coverage> {
         Some(Coverage {
             archive_timeout_s: None,
+            moved_to: None,
             until: self.gap_since.or(self.archived_until)?,
             partial: self.partial.clone(),
         })

@@ -9,6 +9,7 @@ use crate::ids::NodeId;
 use crate::time::Wall;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 /// A node whose newest heartbeat here is older counts as missing, milliseconds.
 pub const LAG_MS_MAX: i64 = 10_000;
@@ -22,8 +23,20 @@ const SPANS_MAX: usize = 16;
 /// pgBackRest rounds a backup's end down to a second.
 const ROUNDING_MS: i64 = 1_000;
 
+/// How often an owner without `archive_timeout` is assumed to archive.
+const IRREGULAR_PERIOD: Duration = Duration::from_secs(300);
+
+/// The interval at which a healthy owner archives.
+#[must_use]
+pub fn archive_period(archive_timeout_s: u32) -> Duration {
+    match archive_timeout_s {
+        0 => IRREGULAR_PERIOD,
+        seconds => Duration::from_secs(seconds.into()),
+    }
+}
+
 /// The moments that an owner guarantees for its stanza.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Coverage {
     /// The archived WAL has a commit after this moment.
     pub until: Wall,
@@ -33,6 +46,9 @@ pub struct Coverage {
     /// How often the owner archives, if it does so regularly. Releases up to 0.3.0 don't store it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub archive_timeout_s: Option<u32>,
+    /// Where the mesh has continued its backups, in words. An owner that archives here again removes it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub moved_to: Option<String>,
 }
 
 impl Coverage {
@@ -189,6 +205,7 @@ mod tests {
         assert_eq!(Restorable::of(&[contents.clone()]), Restorable::default());
         contents.coverage = Some(Coverage {
             archive_timeout_s: None,
+            moved_to: None,
             until: Wall(90_000),
             partial: vec![span(0, 5_000), span(20_000, 40_000), span(70_000, OPEN.0)],
         });
@@ -221,6 +238,7 @@ mod tests {
         }
         let coverage = Coverage {
             archive_timeout_s: None,
+            moved_to: None,
             until: OPEN,
             partial: lag.spans(),
         };

@@ -269,6 +269,14 @@ impl NodeRecord {
         self.edges.get(&provider).is_some_and(|edge| edge.refused)
     }
 
+    /// Has the node read pages with a wrong checksum?
+    #[must_use]
+    pub fn is_damaged(&self) -> bool {
+        self.findings
+            .iter()
+            .any(|it| it.code.known() == Some(crate::finding::FindingCode::PagesDamaged))
+    }
+
     /// Is it one of those whose rows must be the same?
     ///
     /// A joiner that still copies is not: it gets whatever its source has by then. One that is

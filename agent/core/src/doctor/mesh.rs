@@ -4,6 +4,7 @@ use super::database::NAMED_MAX;
 use super::server::compare_settings;
 use super::sites::check_sites;
 use super::{Check, CheckLine, Checkup, DatabaseFacts, ServerFacts};
+use crate::backup::coverage::archive_period;
 use crate::clock::ClockVerdict;
 use crate::cluster::record::EdgeState;
 use crate::cluster::state::NodeState;
@@ -15,6 +16,9 @@ use crate::schema::unreplicated::UnreplicatedKind;
 use crate::status::StatusReport;
 use crate::wal_guard::format_size;
 use std::time::Duration;
+
+/// The time for a segment's upload, and for the news of it to reach all nodes.
+const ARCHIVE_SLACK: Duration = Duration::from_secs(45);
 
 /// The number of conflicts a day from which a table needs one writer.
 const CONFLICTS_MAX: u64 = 10;
@@ -52,6 +56,8 @@ pub struct MeshFacts<'a> {
     pub durability: DurabilityPolicy,
     /// How long ago the metrics were read, if ever.
     pub scrape_age: Option<Duration>,
+    /// `backup.archive_timeout_s`
+    pub archive_timeout_s: u32,
 }
 
 /// The checklist.
@@ -128,7 +134,12 @@ fn check_of(finding: &Finding) -> &'static str {
             | Code::StartFailed
             | Code::ConfigRefused,
         ) => "settings",
-        Some(Code::DiskFull | Code::WalDiskUnknown) => "disk",
+        Some(
+            Code::DiskFull
+            | Code::WalDiskUnknown
+            | Code::PagesDamaged
+            | Code::TransactionRetainsWal,
+        ) => "disk",
         Some(Code::ArchiveFailing | Code::WalDiscarded) => "backups",
         _ if finding.code.starts_with("backup_") => "backups",
         _ if finding.code.starts_with("clock") => "clocks",
@@ -366,7 +377,8 @@ impl MeshFacts<'_> {
             return check.problems;
         };
         let windows = backup.windows.iter().chain(&backup.partial);
-        let Some(from) = windows.map(|window| window.from).min() else {
+        let until = windows.clone().map(|window| window.until).max();
+        let Some((from, until)) = windows.map(|window| window.from).min().zip(until) else {
             // The first window reaches other nodes only with the owner's next record.
             if backup.last.is_none() {
                 check.warn("nothing can be restored yet", "pgaa-agent backup run full");
@@ -374,13 +386,22 @@ impl MeshFacts<'_> {
             return check
                 .or_ok("\"latest\" can be restored, but no time is confirmed yet".to_owned());
         };
-        let minutes = self.report.answered_by.at.0.saturating_sub(from.0) / 60_000;
-        let reach = match minutes {
+        let [reach_ms, age_ms] =
+            [from, until].map(|it| self.report.answered_by.at.0.saturating_sub(it.0));
+        let [reach, age] = [reach_ms, age_ms].map(|ms| match ms / 60_000 {
             ..2 => "minute".to_owned(),
-            2..120 => format!("{minutes} min"),
-            120..2880 => format!("{} h", minutes / 60),
-            _ => format!("{} days", minutes / 1440),
-        };
+            minutes @ 2..120 => format!("{minutes} min"),
+            minutes @ 120..2880 => format!("{} h", minutes / 60),
+            minutes => format!("{} days", minutes / 1440),
+        });
+        if u128::from(age_ms.max(0).unsigned_abs())
+            > (archive_period(self.archive_timeout_s) * 2 + ARCHIVE_SLACK).as_millis()
+        {
+            check.warn(
+                format!("the last {age} can't be restored"),
+                "pgaa-agent backup status",
+            );
+        }
         let gaps = match backup.gaps.len() {
             0 => "without a gap".to_owned(),
             1 => "with one gap".to_owned(),

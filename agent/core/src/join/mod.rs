@@ -19,7 +19,7 @@ pub use host::{
 };
 pub use lease::{Lease, RequesterState, StepRefusal};
 pub use preflight::{JoinProblem, ServerFacts, find_problems, find_remarks};
-pub use resync::UNSENT;
+pub use resync::{UNSENT, reinit_source};
 
 use crate::cluster::lifecycle::Stage;
 use crate::cluster::reachability::Reach;
@@ -490,7 +490,7 @@ fn choose_source<H: JoinHost>(
     }
     let sound = |member: &&OtherMember| {
         let record = roster.records.get(&member.node);
-        record.is_some_and(|record| has_all_changes(record, host.me()))
+        record.is_some_and(|record| has_all_changes(record, host.me()) && !record.is_damaged())
     };
     let up = |member: &&OtherMember| reach.get(&member.node) == Some(&Reach::Up);
     let wanted =
@@ -522,6 +522,6 @@ fn choose_source<H: JoinHost>(
         .find(is_near)
         .or_else(|| candidates.clone().next());
     chosen.cloned().ok_or_else(|| {
-        JoinFailure::new("every member lacks changes of another, so there is none to copy from")
+        JoinFailure::new("every member lacks changes of another or has damaged pages, so there is none to copy from")
     })
 }

@@ -6,9 +6,14 @@
 
 use super::host::{JoinHost, MemberStep, OtherMember, StepAnswer};
 use super::leases::HeldLeases;
-use super::{JoinFailure, choose_source, participating_members, preflight};
-use crate::cluster::record::JoinPhase;
-use crate::ids::{Lsn, subscription_name};
+use super::{
+    JoinFailure, choose_source, has_all_changes, participating_members, preflight, takes_part,
+};
+use crate::cluster::reachability::Reach;
+use crate::cluster::record::{EdgeState, JoinPhase};
+use crate::cluster::roster::Roster;
+use crate::ids::{Lsn, NodeId, subscription_name};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// How long changes of this node may take to arrive on a member. Applications can't write here
@@ -20,6 +25,37 @@ pub const UNSENT: &str = ".unsent";
 
 /// The polling interval.
 const POLL_PERIOD: Duration = Duration::from_millis(100);
+
+/// The member that `node reinit` copies, preferably one in the same site. Fails unless all members receive this node's changes, so
+/// that an order doesn't wait and empty the node at some later time.
+pub fn reinit_source(
+    roster: &Roster,
+    me: NodeId,
+    reach: &BTreeMap<NodeId, Reach>,
+) -> Result<NodeId, JoinFailure> {
+    let others = roster
+        .records
+        .values()
+        .filter(|it| it.node != me && takes_part(it) != Some(false));
+    for record in others.clone() {
+        let follows = record
+            .edges
+            .get(&me)
+            .is_some_and(|it| it.state == EdgeState::Replicating);
+        if !follows || reach.get(&record.node) != Some(&Reach::Up) {
+            return Err(JoinFailure(format!(
+                "its changes don't arrive on {}",
+                record.name
+            )));
+        }
+    }
+    let site = roster.record(me).map(|it| &it.site);
+    let healthy = others.filter(|it| has_all_changes(it, me) && !it.is_damaged());
+    let nearest = healthy.min_by_key(|it| Some(&it.site) != site);
+    nearest
+        .map(|it| it.node)
+        .ok_or_else(|| JoinFailure::new("there is no healthy member to copy from"))
+}
 
 /// Takes a ready node to a state in which emptying it loses nothing. Returns when it is a joiner.
 pub(super) async fn prepare_resync<H: JoinHost>(

@@ -4,6 +4,7 @@
 //! unknown fact, nor from a peer being unreachable.
 
 pub mod server_module;
+pub mod storage;
 
 use crate::clock::ClockView;
 use crate::cluster::reachability::Reach;
@@ -102,6 +103,8 @@ pub struct PostgresFacts {
     pub wal: Lsn,
     /// `max_slot_wal_keep_size`, bytes; `None` where slots are not bounded.
     pub backstop_bytes: Option<u64>,
+    /// Transactions that retain WAL, and damage.
+    pub storage: storage::StorageFacts,
     /// Statements that would correct what ordinary roles may do in pglogical's schema and in ours.
     pub access_wrong: Vec<String>,
     /// Descriptions of ordinary roles' code that replication runs as superuser.
@@ -312,6 +315,8 @@ pub struct SlotFacts {
     pub wal_status: String,
     /// WAL it retains, bytes.
     pub retained_bytes: u64,
+    /// The part of that which its reader has confirmed. It is retained for transactions that were open then.
+    pub pinned_bytes: u64,
     /// `confirmed_flush_lsn`.
     pub confirmed: Lsn,
     /// Has somebody else dropped and recreated the slot? Then there is a gap before it.

@@ -50,6 +50,13 @@ pub enum Action {
         /// The retained WAL and the disk's usage, for messages.
         reason: String,
     },
+    /// Terminate a session, because the WAL that its transaction retains is about to fill the disk.
+    EndTransaction {
+        /// The transaction's ID.
+        xid: u32,
+        /// The transaction and its WAL, for messages.
+        reason: String,
+    },
     /// Write a checkpoint, so that WAL nobody holds back goes.
     Checkpoint,
     /// Create the local pglogical node, or correct the address it announces.
@@ -189,6 +196,7 @@ impl fmt::Display for Action {
             Action::GiveUpSlot { slot, reason, .. } => {
                 write!(f, "drop slot {slot}: {reason}")
             }
+            Action::EndTransaction { reason, .. } => write!(f, "end {reason}"),
             Action::Checkpoint => write!(f, "write a checkpoint"),
             Action::EnsureLocalNode => write!(f, "create or correct the pglogical node"),
             Action::NoteLinked { member } => write!(f, "follow {} directly", member.short()),
@@ -243,6 +251,7 @@ impl Action {
             Action::DropSubscription { .. }
             | Action::DropSlot { .. }
             | Action::GiveUpSlot { .. }
+            | Action::EndTransaction { .. }
             | Action::AnnounceLeaving { .. }
             | Action::FinishLeaving => true,
             Action::Prepare

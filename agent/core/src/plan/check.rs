@@ -74,6 +74,11 @@ fn check_one(action: &Action, inputs: &Inputs<'_>) -> Result<(), PlanViolation> 
                 return Err(PlanViolation::GivesUpUnproven(action.to_string()));
             }
         }
+        Action::EndTransaction { .. } => {
+            if !super::wal_holders::transactions_to_end(inputs).contains(action) {
+                return Err(PlanViolation::GivesUpUnproven(action.to_string()));
+            }
+        }
         Action::Quarantine { .. } => {
             if rolled_back(inputs).is_none() {
                 return Err(PlanViolation::QuarantinedUnproven(action.to_string()));

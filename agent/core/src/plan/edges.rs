@@ -365,6 +365,10 @@ fn edge_report(inputs: &Inputs<'_>, record: &NodeRecord) -> EdgeReport {
     });
     let beats = HeartbeatEvidence { fresh, vouched };
     let (state, detail) = match has_diverged(inputs, record) {
+        true if inputs.lifecycle.copy_from == Some(record.node) => (
+            EdgeState::NeedsResync,
+            "an operator has requested a new copy",
+        ),
         true => (
             EdgeState::NeedsResync,
             "schema changes of the two nodes conflict",
@@ -467,9 +471,7 @@ pub(super) fn add_findings(view: &View<'_>, inbound: &Inbound<'_>, plan: &mut Pl
             continue;
         }
         if report.state == EdgeState::NeedsResync {
-            let diverged = record.is_some_and(|record| has_diverged(view.inputs, record));
-            plan.findings
-                .push(needs_resync(&name, diverged, &assess_loss(view)));
+            plan.findings.push(needs_resync(view, provider));
             continue;
         }
         let down = reach_of(view.inputs, provider) == Reach::Down;
@@ -508,8 +510,12 @@ fn rollback_finding(name: &str, reason: &str) -> Finding {
 }
 
 /// Reports a gap, this node's reaction, and what it waits for.
-fn needs_resync(name: &str, diverged: bool, loss: &Loss) -> Finding {
-    let (what, command) = match loss {
+fn needs_resync(view: &View<'_>, provider: NodeId) -> Finding {
+    let (name, record) = (
+        view.roster.name_of(provider),
+        view.roster.records.get(&provider),
+    );
+    let (what, command) = match assess_loss(view) {
         Loss::Nothing | Loss::Resyncable => (
             "this node resynchronises by itself; no action is needed".to_owned(),
             "pgaa-agent events".to_owned(),
@@ -532,7 +538,9 @@ fn needs_resync(name: &str, diverged: bool, loss: &Loss) -> Finding {
     Finding {
         severity: Health::Critical,
         code: FindingCode::NeedsResync.into(),
-        text: if diverged {
+        text: if view.inputs.lifecycle.copy_from == Some(provider) {
+            format!("an operator has requested a new copy from {name}; {what}")
+        } else if record.is_some_and(|record| has_diverged(view.inputs, record)) {
             format!("the schema here conflicts with a schema change of {name}; {what}")
         } else {
             format!(

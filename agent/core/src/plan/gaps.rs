@@ -16,7 +16,12 @@ pub(super) fn gap_state(
 ) -> Option<(EdgeState, &'static str)> {
     let (_, since) = inputs.memory.gaps.get(subscription)?;
     let has_peer = postgres.subscriptions.values().any(|it| !it.order.has_gap);
-    let state = if has_peer && inputs.now.since(*since) < RELAY_MAX {
+    // A position stands still while one long transaction is applied, or waits for a lock.
+    let is_applying = postgres
+        .subscriptions
+        .get(subscription)
+        .is_some_and(|it| it.order.is_in_transaction);
+    let state = if has_peer && (is_applying || inputs.now.since(*since) < RELAY_MAX) {
         EdgeState::Down
     } else {
         EdgeState::NeedsResync

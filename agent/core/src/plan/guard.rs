@@ -2,18 +2,22 @@
 //! arithmetic is in [`crate::wal_guard`].
 
 use super::slots::slot_of;
-use super::{Inputs, Plan, View};
+use super::{Inputs, Plan, View, wal_holders};
 use crate::cluster::reachability::Reach;
 use crate::cluster::roster::Roster;
 use crate::finding::{Finding, FindingCode, Health, Subject};
 use crate::ids::{Lsn, NodeId};
-use crate::observed::Fact;
+use crate::observed::{Fact, SlotFacts};
 use crate::plan::action::Action;
-use crate::wal_guard::{self, DiskFacts, RetentionLevel, SlotEvaluation, format_size};
+use crate::wal_guard::{self, DiskFacts, RetentionLevel, SlotEvaluation, SlotPolicy, format_size};
 use std::time::Duration;
 
 /// The pause after a slot is dropped, because the freed space shows late.
 const GIVE_UP_PAUSE: Duration = Duration::from_secs(5);
+
+/// A subscriber that has confirmed nothing for this long has stalled, if it is connected, and if it isn't.
+const STALL_CONNECTED: Duration = Duration::from_secs(30);
+const STALL_DISCONNECTED: Duration = Duration::from_secs(5);
 
 /// Settings that are not in force although they were written are not written again and again.
 const WRITE_PAUSE: Duration = Duration::from_secs(600);
@@ -27,6 +31,8 @@ pub struct RetainedWal {
     pub subscriber: NodeId,
     /// How much, and how serious it is.
     pub judged: SlotEvaluation,
+    /// The same for the WAL that the subscriber has not confirmed. Only that is its fault.
+    unconfirmed: SlotEvaluation,
     /// How far that one has applied this node's WAL.
     pub confirmed: Lsn,
 }
@@ -48,13 +54,55 @@ pub fn retained_wal(inputs: &Inputs<'_>) -> Vec<RetainedWal> {
         Some(RetainedWal {
             slot: slot.clone(),
             subscriber,
+            unconfirmed: evaluate_unconfirmed(&view, disk, (slot, facts), rate),
             judged,
             confirmed: facts.confirmed,
         })
     };
     let mut held: Vec<RetainedWal> = view.roster.members().into_iter().filter_map(one).collect();
-    held.sort_by_key(|held| std::cmp::Reverse(held.judged.held_bytes));
+    held.sort_by_key(|held| std::cmp::Reverse(held.unconfirmed.held_bytes));
     held
+}
+
+/// One large job puts a healthy subscriber far behind. So one that makes progress loses its slot only when the disk is at its reserve,
+/// and no transaction is left to end.
+fn evaluate_unconfirmed(
+    view: &View<'_>,
+    disk: &DiskFacts,
+    (name, slot): (&str, &SlotFacts),
+    rate: Option<u64>,
+) -> SlotEvaluation {
+    let Inputs {
+        now,
+        memory,
+        policy,
+        ..
+    } = *view.inputs;
+    let bytes = slot.retained_bytes.saturating_sub(slot.pinned_bytes);
+    let limit = if slot.active {
+        STALL_CONNECTED
+    } else {
+        STALL_DISCONNECTED
+    };
+    if memory
+        .confirmed
+        .get(name)
+        .is_none_or(|(_, since)| now.since(*since) >= limit)
+    {
+        return wal_guard::evaluate_slot(&policy.slots, disk, bytes, rate);
+    }
+    let lenient = SlotPolicy {
+        budget_bytes: None,
+        give_up_within: Duration::ZERO,
+        ..policy.slots
+    };
+    let mut judged = wal_guard::evaluate_slot(&lenient, disk, bytes, rate);
+    if bytes < slot.pinned_bytes {
+        judged.level = RetentionLevel::Fine;
+    } else if !view.postgres.storage.holders.is_empty() {
+        judged.level = judged.level.min(RetentionLevel::Alarm);
+    }
+    judged
 }
 
 /// The slot that has to go now, and why, if one has to.
@@ -63,8 +111,10 @@ pub fn slot_to_drop(inputs: &Inputs<'_>) -> Option<(RetainedWal, String)> {
     let Fact::Known(disk) = &inputs.observed.wal_disk else {
         return None;
     };
-    let worst = retained_wal(inputs).into_iter().next()?;
-    if worst.judged.level < RetentionLevel::GiveUp || !inputs.lifecycle.stage.took_writes() {
+    let worst = retained_wal(inputs)
+        .into_iter()
+        .find(|it| it.unconfirmed.level == RetentionLevel::GiveUp)?;
+    if !inputs.lifecycle.stage.took_writes() {
         return None;
     }
     let cause = drop_reason(inputs.roster?, disk, &worst);
@@ -72,14 +122,17 @@ pub fn slot_to_drop(inputs: &Inputs<'_>) -> Option<(RetainedWal, String)> {
 }
 
 fn drop_reason(roster: &Roster, disk: &DiskFacts, held: &RetainedWal) -> String {
-    let full = held.judged.full_within.map_or_else(String::new, |within| {
-        format!(" and would be full within {} s", within.as_secs())
-    });
+    let full = held
+        .unconfirmed
+        .full_within
+        .map_or_else(String::new, |within| {
+            format!(" and would be full within {} s", within.as_secs())
+        });
     format!(
         "it retained {} for {}, of at most {}, and the disk with the WAL has {} of {} left{full}",
-        format_size(held.judged.held_bytes),
+        format_size(held.unconfirmed.held_bytes),
         roster.name_of(held.subscriber),
-        format_size(held.judged.budget_bytes),
+        format_size(held.unconfirmed.budget_bytes),
         format_size(disk.free_bytes),
         format_size(disk.total_bytes),
     )
@@ -134,6 +187,7 @@ pub(super) fn plan_wal_guard(view: &View<'_>, plan: &mut Plan) {
             let findings = retained_wal(inputs).into_iter();
             plan.findings
                 .extend(findings.filter_map(|held| retention_finding(view, &held)));
+            plan.findings.extend(wal_holders::finding(inputs));
         }
     }
 }
@@ -157,6 +211,9 @@ fn plan_slot_drop(inputs: &Inputs<'_>, plan: &mut Plan) {
             subscriber: held.subscriber,
             reason,
         });
+    } else {
+        plan.actions
+            .extend(wal_holders::transactions_to_end(inputs));
     }
 }
 
@@ -177,7 +234,7 @@ fn plan_backstop(view: &View<'_>, plan: &mut Plan) {
 }
 
 fn retention_finding(view: &View<'_>, held: &RetainedWal) -> Option<Finding> {
-    let (severity, code) = match held.judged.level {
+    let (severity, code) = match held.unconfirmed.level {
         RetentionLevel::Fine => return None,
         RetentionLevel::Warn => (Health::Degraded, FindingCode::SlotRetains),
         RetentionLevel::Alarm | RetentionLevel::GiveUp => {
@@ -185,21 +242,24 @@ fn retention_finding(view: &View<'_>, held: &RetainedWal) -> Option<Finding> {
         }
     };
     let name = view.roster.name_of(held.subscriber);
-    let full = held.judged.full_within.map_or_else(String::new, |within| {
-        format!(
-            "; at this rate the disk is full within {} s",
-            within.as_secs()
-        )
-    });
+    let full = held
+        .unconfirmed
+        .full_within
+        .map_or_else(String::new, |within| {
+            format!(
+                "; at this rate the disk is full within {} s",
+                within.as_secs()
+            )
+        });
     let up = view.inputs.observed.peers.get(&held.subscriber) == Some(&Reach::Up);
     Some(Finding {
         severity,
         code: code.into(),
         text: format!(
             "WAL is retained for {name}: {} of at most {}{full}; beyond that the agent drops its slot, \
-             and {name} lacks changes",
-            format_size(held.judged.held_bytes),
-            format_size(held.judged.budget_bytes)
+             and {name} has to be resynchronised",
+            format_size(held.unconfirmed.held_bytes),
+            format_size(held.unconfirmed.budget_bytes)
         ),
         command: if up {
             format!("pgaa-agent status, on {name}, shows why it falls behind")

@@ -57,7 +57,9 @@ pub struct Memory {
     pub unreached: BTreeMap<NodeId, (Lsn, Mono)>,
     /// The recently retained WAL of each slot.
     pub growth: BTreeMap<String, Growth>,
-    /// The time when the guard last dropped a slot.
+    /// The confirmed position of each slot, and since when it has been there.
+    pub confirmed: BTreeMap<String, (Lsn, Mono)>,
+    /// The time when the guard last dropped a slot or ended a transaction.
     pub gave_up: Option<Mono>,
     /// When a checkpoint was last asked for, so that what a slot held back goes.
     pub checkpointed: Option<Mono>,
@@ -203,6 +205,11 @@ impl Memory {
     }
 
     fn note_slots(&mut self, postgres: &PostgresFacts, now: Mono) {
+        let confirmed = postgres
+            .slots
+            .iter()
+            .map(|(name, slot)| (name.clone(), slot.confirmed));
+        note_positions(&mut self.confirmed, confirmed, now);
         self.growth
             .retain(|name, _| postgres.slots.contains_key(name));
         for (name, slot) in &postgres.slots {
@@ -315,7 +322,10 @@ impl Memory {
 
     /// Records that the guard's part of a plan was carried out.
     pub fn note_guarded(&mut self, action: &Action, now: Mono) {
-        if matches!(action, Action::GiveUpSlot { .. }) {
+        if matches!(
+            action,
+            Action::GiveUpSlot { .. } | Action::EndTransaction { .. }
+        ) {
             self.gave_up = Some(now);
         } else if *action == Action::Checkpoint {
             self.checkpointed = Some(now);

@@ -23,9 +23,11 @@ pub mod roles;
 mod settings;
 mod slots;
 mod spools;
+mod storage;
 #[cfg(test)]
 mod tests;
 pub mod upgrade;
+mod wal_holders;
 mod witness;
 
 pub use edges::{awaits_joiner, desired_providers, edge_reports, recorded_edges};
@@ -217,6 +219,7 @@ fn plan_for_member(view: &View<'_>, plan: &mut Plan) {
     removed::forget_removed(view, plan);
     slots::forget_removed(view, plan);
     guard::plan_wal_guard(view, plan);
+    storage::add_findings(view, plan);
     local_node(view, plan);
     slots::plan_new_slots(view, plan);
     let inbound = relays::Inbound::of(view);

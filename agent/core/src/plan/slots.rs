@@ -198,11 +198,9 @@ pub(super) fn is_lost(view: &View<'_>, member: NodeId) -> bool {
         .records
         .get(&member)
         .filter(|it| it.state == crate::cluster::state::NodeState::Ready);
-    let slot = record.and_then(|it| slot_of(view, (member, it.epoch)));
-    slot.is_some_and(|name| {
-        view.postgres
-            .slots
-            .get(name)
-            .is_none_or(|it| it.wal_status == "lost")
+    record.is_some_and(|record| {
+        let slot =
+            slot_of(view, (member, record.epoch)).and_then(|name| view.postgres.slots.get(name));
+        slot.is_none_or(|it| it.wal_status == "lost")
     })
 }

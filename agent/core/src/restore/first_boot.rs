@@ -2,15 +2,14 @@
 
 use super::Target;
 use crate::backup::Stanza;
+use crate::backup::coverage::archive_period;
 use crate::backup::meshes::Meshes;
 use crate::backup::repository::StanzaContents;
 use crate::time::{Mono, Wall};
+use std::time::Duration;
 
-/// The allowance for an upload and for clock skew.
-const SLACK_S: i64 = 10;
-
-/// How often an owner without `archive_timeout` is assumed to archive.
-const IRREGULAR_PERIOD_S: u32 = 300;
+/// The allowance for an upload.
+const SLACK: Duration = Duration::from_secs(10);
 
 /// `[restore]`
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -41,9 +40,11 @@ pub enum FirstBoot {
     Wait {
         /// When it has last written to the repository.
         archived_at: Wall,
-        /// When it counts as lost, unless it writes again.
-        until: Wall,
+        /// The time until it counts as lost, unless it writes again.
+        left: Duration,
     },
+    /// The mesh has continued its backups in this other place.
+    Superseded(String),
     /// This stanza can't be read, and may have backups.
     Unreadable(Stanza, String),
 }
@@ -71,21 +72,31 @@ impl RestoreSettings {
         &self,
         contents: &[StanzaContents],
         archive_timeout_s: u32,
-        now: Wall,
+        silence: Duration,
     ) -> FirstBoot {
         let meshes = Meshes::new(contents.to_vec(), None);
         let request = self.request_label().filter(|_| !self.is_drill);
         let successor = request.and_then(|it| meshes.newest_restored_by(&it));
         // No operator has decided that the old mesh is lost.
         let is_unattended = successor.is_some() || self.is_automatic && !self.is_drill;
-        let activity = contents
+        let newest = contents
             .iter()
-            .filter_map(|it| last_activity(it, archive_timeout_s))
-            .max();
-        if let Some((until, archived_at)) =
-            activity.filter(|(until, _)| is_unattended && now < *until)
-        {
-            return FirstBoot::Wait { archived_at, until };
+            .filter_map(|it| Some((last_write(it)?, it.coverage.as_ref())))
+            .max_by_key(|(at, _)| *at);
+        if let Some((archived_at, coverage)) = newest.filter(|_| is_unattended) {
+            if let Some(place) = coverage.and_then(|it| it.moved_to.clone()) {
+                return FirstBoot::Superseded(place);
+            }
+            // By then its owner has missed two segments.
+            let period = archive_period(
+                coverage
+                    .and_then(|it| it.archive_timeout_s)
+                    .unwrap_or(archive_timeout_s),
+            );
+            let left = (period * 2 + SLACK).saturating_sub(silence);
+            if !left.is_zero() {
+                return FirstBoot::Wait { archived_at, left };
+            }
         }
         if self.allows_empty() && meshes.all().is_empty() {
             let unreadable = |it: &StanzaContents| {
@@ -111,21 +122,28 @@ impl RestoreSettings {
     }
 }
 
-/// Measures a repository's silence on a machine whose wall clock may be wrong.
+/// Measures a repository's silence. It compares no wall clocks, because any of them may be wrong.
 #[derive(Debug, Default)]
 pub struct SilenceTimer {
-    /// The newest write, and when this machine first saw it.
-    last_write: Option<(Wall, Mono)>,
+    /// The last writes, and when this machine first saw them.
+    seen: Option<(Vec<Wall>, Mono)>,
 }
 
 impl SilenceTimer {
-    /// A lower bound of the present time, by the clock of the repository's writer.
-    pub fn observe(&mut self, contents: &[StanzaContents], now: Mono) -> Option<Wall> {
-        let newest = contents.iter().filter_map(last_write).max()?;
-        self.last_write.take_if(|(at, _)| *at != newest);
-        let (_, since) = self.last_write.get_or_insert((newest, now));
-        let silent_ms = i64::try_from(now.since(*since).as_millis()).ok()?;
-        Some(Wall(newest.0.saturating_add(silent_ms)))
+    /// For how long this machine has seen no change. `heartbeat` is that of a mesh whose owner doesn't archive.
+    pub fn observe(
+        &mut self,
+        contents: &[StanzaContents],
+        heartbeat: Option<Wall>,
+        now: Mono,
+    ) -> Duration {
+        let writes: Vec<Wall> = contents
+            .iter()
+            .filter_map(last_write)
+            .chain(heartbeat)
+            .collect();
+        self.seen.take_if(|(before, _)| *before != writes);
+        now.since(self.seen.get_or_insert((writes, now)).1)
     }
 }
 
@@ -135,25 +153,6 @@ fn last_write(contents: &StanzaContents) -> Option<Wall> {
         .chain(contents.archived_at)
         .chain(contents.coverage.as_ref().map(|it| it.until))
         .max()
-}
-
-/// When a stanza's owner will have missed two segments, and when it has last written.
-fn last_activity(contents: &StanzaContents, archive_timeout_s: u32) -> Option<(Wall, Wall)> {
-    let (coverage, last) = (contents.coverage.as_ref(), last_write(contents)?);
-    let period_s = match coverage
-        .and_then(|it| it.archive_timeout_s)
-        .unwrap_or(archive_timeout_s)
-    {
-        0 => IRREGULAR_PERIOD_S,
-        period_s => period_s,
-    };
-    Some((
-        Wall(
-            last.0
-                .saturating_add((2 * i64::from(period_s) + SLACK_S) * 1_000),
-        ),
-        last,
-    ))
 }
 
 #[cfg(test)]
@@ -167,7 +166,7 @@ mod tests {
     };
     const WAIT: FirstBoot = FirstBoot::Wait {
         archived_at: Wall(1_000),
-        until: Wall(131_000),
+        left: Duration::from_secs(1),
     };
 
     fn automatic() -> RestoreSettings {
@@ -181,41 +180,50 @@ mod tests {
     #[test]
     fn a_mesh_starts_empty_only_without_backups_and_never_beside_one_that_archives() {
         let decide = |contents: &StanzaContents, now| {
-            automatic().decide(std::slice::from_ref(contents), 60, Wall(now))
+            automatic().decide(std::slice::from_ref(contents), 60, Duration::from_secs(now))
         };
-        assert_eq!(automatic().decide(&[], 60, Wall(0)), FirstBoot::StartEmpty);
-        let mut contents = stanza(1, Vec::new(), Some(1_000));
         assert_eq!(
-            decide(&contents, 130_000),
-            WAIT,
-            "its first backup is running"
+            automatic().decide(&[], 60, Duration::from_secs(129)),
+            FirstBoot::StartEmpty
         );
-        assert_eq!(decide(&contents, 131_000), FirstBoot::StartEmpty);
+        let mut contents = stanza(1, Vec::new(), Some(1_000));
+        assert_eq!(decide(&contents, 129), WAIT, "its first backup is running");
+        assert_eq!(decide(&contents, 130), FirstBoot::StartEmpty);
         contents.problem = Some("missing stanza data".to_owned());
-        assert!(matches!(
-            decide(&contents, 131_000),
-            FirstBoot::Unreadable(..)
-        ));
+        assert!(matches!(decide(&contents, 130), FirstBoot::Unreadable(..)));
         contents.backups.push(backup(1, 2, None));
         assert_eq!(
-            (decide(&contents, 130_000), decide(&contents, 131_000)),
+            (decide(&contents, 129), decide(&contents, 130)),
             (WAIT, LATEST)
         );
         let drill = RestoreSettings {
             is_drill: true,
             ..automatic()
         };
-        assert_eq!(drill.decide(&[contents], 60, Wall(0)), LATEST);
+        assert_eq!(
+            drill.decide(&[contents], 60, Duration::from_secs(129)),
+            LATEST
+        );
     }
 
     #[test]
     fn silence_counts_from_the_first_sight_of_the_newest_write() {
         let mut timer = SilenceTimer::default();
-        let mut observe =
-            |written, now| timer.observe(&[stanza(1, Vec::new(), Some(written))], Mono(now));
-        assert_eq!(observe(1_000, 500_000), Some(Wall(1_000)));
-        assert_eq!(observe(1_000, 560_000), Some(Wall(61_000)));
-        assert_eq!(observe(9_000, 570_000), Some(Wall(9_000)));
+        let mut observe = |written, heartbeat, now| {
+            let from_the_future = stanza(2, Vec::new(), Some(i64::MAX));
+            timer
+                .observe(
+                    &[stanza(1, Vec::new(), Some(written)), from_the_future],
+                    heartbeat,
+                    Mono(now),
+                )
+                .as_secs()
+        };
+        assert_eq!(observe(1_000, None, 500_000), 0);
+        assert_eq!(observe(1_000, None, 560_000), 60);
+        assert_eq!(observe(9_000, None, 570_000), 0);
+        assert_eq!(observe(9_000, Some(Wall(5)), 580_000), 0);
+        assert_eq!(observe(9_000, Some(Wall(5)), 590_000), 10);
     }
 
     #[test]
@@ -226,8 +234,8 @@ mod tests {
         };
         let mut restored = [stanza(1, vec![backup(1, 2, None)], Some(1_000))];
         restored[0].restore_request = at(5).request_label();
-        assert_eq!(at(5).decide(&restored, 60, Wall(0)), WAIT);
-        let again = at(5).decide(&restored, 60, Wall(131_000));
+        assert_eq!(at(5).decide(&restored, 60, Duration::from_secs(129)), WAIT);
+        let again = at(5).decide(&restored, 60, Duration::from_secs(130));
         assert!(matches!(
             again,
             FirstBoot::Restore {
@@ -236,7 +244,7 @@ mod tests {
             }
         ));
         assert_eq!(
-            at(6).decide(&restored, 60, Wall(0)),
+            at(6).decide(&restored, 60, Duration::from_secs(129)),
             FirstBoot::Restore {
                 target: Target::Time(6),
                 mesh: None

@@ -288,6 +288,7 @@ mod tests {
         let (from, until) = (Wall(32_000), Wall(38_000));
         b.coverage = Some(Coverage {
             archive_timeout_s: None,
+            moved_to: None,
             until: Wall(90_000),
             partial: vec![crate::backup::repository::Gap { from, until }],
         });

@@ -2,7 +2,9 @@
 
 use super::changing::find_missed;
 use super::repair::{DivergentRow, repair_all};
-use super::rule::{Reason, RowResolution, depends_on_deletes, resolve_by_node, resolve_row};
+use super::rule::{
+    Reason, RowResolution, depends_on_deletes, from_healthy_node, resolve_by_node, resolve_row,
+};
 use super::{LARGE_ORDER_MAX, ORDER_MAX, ReadTime, RowState, Stamp};
 use crate::ids::NodeId;
 use crate::verify::{KEYS_MAX, Key, TABLES_AT_ONCE, split_into_batches};
@@ -212,6 +214,17 @@ pub trait Rows: Sync {
     /// Has a node answered so slowly since the last call that a repair could expire while it waits for others?
     fn take_congestion(&self) -> bool {
         false
+    }
+    /// The places of the nodes that have read damaged pages.
+    fn damaged(&self) -> Vec<usize> {
+        Vec::new()
+    }
+    /// Records an incident before rows of this table are restored that may have been deleted.
+    fn note_doubtful_restore(
+        &self,
+        _table: &str,
+    ) -> impl Future<Output = Result<(), ComparisonFailure>> + Send {
+        std::future::ready(Ok(()))
     }
     /// The place of the node that an operator has declared right.
     fn chosen(&self) -> Option<usize> {
@@ -510,6 +523,15 @@ impl TableCheck<'_> {
         let keys: Vec<Key> = unlike.keys().cloned().collect();
         for batch in split_into_batches(&keys) {
             let wrong = confirm_differences(host, table, unlike, (batch, repair), round).await?;
+            let is_doubtful = |it: &DivergentRow| {
+                matches!(
+                    it.resolution,
+                    RowResolution::Stays(_, Reason::DeletesUnknown)
+                )
+            };
+            if repair && wrong.iter().any(is_doubtful) {
+                host.note_doubtful_restore(table).await?;
+            }
             match repair {
                 true if wrong.is_empty() => {}
                 true => repair_all(host, table, &wrong, round).await?,
@@ -529,7 +551,7 @@ async fn confirm_differences<H: Rows>(
     round: &mut CheckedTable,
 ) -> Result<Vec<DivergentRow>, ComparisonFailure> {
     let nodes = host.nodes();
-    let mut wrong = Vec::new();
+    let (mut wrong, damaged) = (Vec::new(), host.damaged());
     for (key, (read_at, states)) in read_rows(host, table, keys).await? {
         let resolution = host.chosen().map_or_else(
             || resolve_row(&nodes, &states),
@@ -541,7 +563,9 @@ async fn confirm_differences<H: Rows>(
             let missed = before
                 .get(&key)
                 .and_then(|before| find_missed(&nodes, before, &states));
-            match missed.filter(|_| repair && host.chosen().is_none()) {
+            match missed
+                .filter(|it| repair && !damaged.contains(&it.author) && host.chosen().is_none())
+            {
                 Some(missed) => {
                     let resolution = RowResolution::Stays(missed.author, Reason::Changing);
                     round.resolutions.insert(key.clone(), resolution);
@@ -558,13 +582,14 @@ async fn confirm_differences<H: Rows>(
         } else if host.is_partial()
             && matches!(
                 resolution,
-                RowResolution::Stays(_, Reason::Majority) | RowResolution::Goes(Reason::Majority)
+                RowResolution::Stays(_, Reason::Majority | Reason::DeletesUnknown)
+                    | RowResolution::Goes(Reason::Majority)
             )
         {
             let why = "no version has a known age, so all members have to answer";
             round.problems.insert(key.clone(), why.to_owned());
             round.open.push(key);
-        } else {
+        } else if let Some(resolution) = from_healthy_node(resolution, &states, &damaged) {
             round.resolutions.insert(key.clone(), resolution);
             wrong.push(DivergentRow {
                 key,
@@ -573,6 +598,12 @@ async fn confirm_differences<H: Rows>(
                 resolution,
                 behind: None,
             });
+        } else {
+            round.problems.insert(
+                key.clone(),
+                "only a node with damaged pages has the winning version".to_owned(),
+            );
+            round.open.push(key);
         }
     }
     Ok(wrong)

@@ -28,6 +28,8 @@ pub struct IncidentCounts {
     pub merged: u64,
     /// Rows in which a repair has replaced the sum of a counter.
     pub counter: u64,
+    /// Tables in which a repair has restored rows that may have been deleted.
+    pub restored: u64,
 }
 
 impl IncidentCounts {
@@ -77,6 +79,12 @@ impl IncidentCounts {
                 Health::Degraded,
                 FindingCode::CounterUnproven,
                 "repaired rows whose counters may lack increments",
+            ),
+            (
+                self.restored,
+                Health::Degraded,
+                FindingCode::RowsRestored,
+                "tables with restored rows that may have been deleted on purpose",
             ),
             (
                 self.undone,

@@ -77,6 +77,8 @@ pub struct RowState {
     pub deleted_us: Option<i64>,
     /// Own deletes before this time are unknown; `None`: this node has known them all.
     pub deletes_since_us: Option<i64>,
+    /// The time of a delete of this node that had too many rows to list, if the row arrived here only after that had begun.
+    pub bulk_deleted_us: Option<i64>,
     /// Has this node ordered repairs of it that may still be in transit?
     pub ordered: bool,
     /// When the newest change of it was committed that this node has skipped; microseconds. Of a version

@@ -33,7 +33,7 @@ pub enum Reason {
     DeletedLater,
     /// Only an older delete has hit it at its author.
     DeletedEarlier,
-    /// Nobody knows who deleted it at its author, because the list of deletes has a gap.
+    /// It is missing on some nodes, and nobody knows whether it was deleted. It stays, and an incident asks the operator.
     DeletesUnknown,
     /// The row's author was removed or is down, and nobody has deleted it: what it wrote last may have reached some
     /// nodes only.
@@ -101,6 +101,25 @@ pub(super) fn resolve_by_node(chosen: usize, states: &[RowState]) -> RowResoluti
     }
 }
 
+/// Takes the winning version from a node without damage; `None` if no such node has it.
+pub(super) fn from_healthy_node(
+    resolution: RowResolution,
+    states: &[RowState],
+    damaged: &[usize],
+) -> Option<RowResolution> {
+    let RowResolution::Stays(index, reason) = resolution else {
+        return Some(resolution);
+    };
+    let hash = |index: usize| states.get(index)?.row.map(|row| row.hash);
+    let mut healthy = std::iter::once(index)
+        .chain(0..states.len())
+        .filter(|it| !damaged.contains(it));
+    Some(RowResolution::Stays(
+        healthy.find(|it| hash(*it) == hash(index))?,
+        reason,
+    ))
+}
+
 /// Copies of one version can differ: an update doesn't carry the large values that it leaves unchanged, so a node that
 /// has missed an earlier change keeps stale ones. The author's copy is right; then one that a repair has written; then
 /// that of a node which has discarded no change.
@@ -161,7 +180,7 @@ fn resolve_by_versions(nodes: &[NodeId], states: &[RowState]) -> RowResolution {
         None if states.iter().any(RowState::has_skipped_delete) => {
             RowResolution::Goes(Reason::DeletedLater)
         }
-        None => resolve_by_majority(nodes, &hashes),
+        None => resolve_without_authors(nodes, states),
     }
 }
 
@@ -246,17 +265,48 @@ fn none_is_live(
     }
     let mut held = nodes.iter().zip(states);
     let gone_there = held.any(|(node, one)| *node == newest.author && one.row.is_none());
+    // The delete has overtaken this version on its way, and removed it at its author.
+    if gone_there
+        && states
+            .iter()
+            .any(|one| one.bulk_deleted_us > Some(newest.at_us))
+    {
+        return RowResolution::Goes(Reason::DeletedLater);
+    }
     if gone_there && states.iter().any(|one| one.deletes_unknown_after(newest)) {
-        return RowResolution::Goes(Reason::DeletesUnknown);
+        return RowResolution::Stays(index, Reason::DeletesUnknown);
     }
     RowResolution::Stays(index, Reason::DeletedEarlier)
 }
 
-/// Picks the version that most nodes hold. In a tie, the node with the lowest UUID wins.
-fn resolve_by_majority(nodes: &[NodeId], hashes: &[Option<[i64; 2]>]) -> RowResolution {
+/// The majority decides. But its lack of a row is no evidence of a delete: a damaged page looks the same.
+fn resolve_without_authors(nodes: &[NodeId], states: &[RowState]) -> RowResolution {
+    if let Some(index) = most_common(nodes, states, |_| true) {
+        return RowResolution::Stays(index, Reason::Majority);
+    }
+    let is_deleted = states.iter().any(|one| one.deleted_us.is_some());
+    let survivor = most_common(nodes, states, |one| one.row.is_some()).filter(|_| !is_deleted);
+    survivor.map_or(RowResolution::Goes(Reason::Majority), |index| {
+        RowResolution::Stays(index, Reason::DeletesUnknown)
+    })
+}
+
+/// A node with the version that most voters hold; `None` if most have no row. In a tie, the node with the lowest UUID wins.
+fn most_common(
+    nodes: &[NodeId],
+    states: &[RowState],
+    is_voter: fn(&RowState) -> bool,
+) -> Option<usize> {
     let mut votes: BTreeMap<Option<[i64; 2]>, (usize, NodeId, usize)> = BTreeMap::new();
-    for ((index, hash), node) in hashes.iter().enumerate().zip(nodes) {
-        let vote = votes.entry(*hash).or_insert((0, *node, index));
+    for ((index, one), node) in states
+        .iter()
+        .enumerate()
+        .zip(nodes)
+        .filter(|((_, one), _)| is_voter(one))
+    {
+        let vote = votes
+            .entry(one.row.map(|row| row.hash))
+            .or_insert((0, *node, index));
         vote.0 += 1;
         if *node < vote.1 {
             (vote.1, vote.2) = (*node, index);
@@ -265,8 +315,5 @@ fn resolve_by_majority(nodes: &[NodeId], hashes: &[Option<[i64; 2]>]) -> RowReso
     let most = votes
         .iter()
         .max_by_key(|(_, (count, node, _))| (*count, std::cmp::Reverse(*node)));
-    match most {
-        Some((Some(_), (_, _, index))) => RowResolution::Stays(*index, Reason::Majority),
-        Some((None, _)) | None => RowResolution::Goes(Reason::Majority),
-    }
+    most.and_then(|(hash, (_, _, index))| hash.map(|_| *index))
 }

@@ -149,7 +149,7 @@ fn an_order_is_valid_for_a_while_and_for_the_same_run_of_an_agent() {
 }
 
 #[test]
-fn with_a_gap_in_the_deletes_the_author_decides() {
+fn with_a_gap_in_the_deletes_the_row_stays_in_doubt() {
     let survivor = row(1, Some(stamp(5, 1)));
     let gap = RowState {
         deletes_since_us: Some(6),
@@ -158,7 +158,15 @@ fn with_a_gap_in_the_deletes_the_author_decides() {
     let states = [none(), gap, survivor];
     assert_eq!(
         resolve_row(&nodes(), &states),
-        RowResolution::Goes(Reason::DeletesUnknown)
+        RowResolution::Stays(2, Reason::DeletesUnknown)
+    );
+    let overtaken = RowState {
+        bulk_deleted_us: Some(6),
+        ..survivor
+    };
+    assert_eq!(
+        resolve_row(&nodes(), &[none(), overtaken, survivor]),
+        RowResolution::Goes(Reason::DeletedLater)
     );
     let known = RowState {
         deletes_since_us: Some(5),
@@ -208,8 +216,10 @@ fn what_a_node_that_is_gone_wrote_stays_unless_it_was_deleted_later() {
         deletes_since_us: Some(10),
         ..none()
     };
-    let goes = RowResolution::Goes(Reason::Majority);
-    assert_eq!(resolve_row(&nodes(), &[none(), last, gap]), goes);
+    assert_eq!(
+        resolve_row(&nodes(), &[none(), last, gap]),
+        RowResolution::Stays(1, Reason::DeletesUnknown)
+    );
 }
 
 #[test]
@@ -220,6 +230,11 @@ fn of_versions_nobody_knows_the_majority_decides_and_a_known_one_beats_them() {
         RowResolution::Stays(1, Reason::Majority)
     );
     let states = [row(1, None), none(), none()];
+    assert_eq!(
+        resolve_row(&nodes(), &states),
+        RowResolution::Stays(0, Reason::DeletesUnknown)
+    );
+    let states = [row(1, None), deleted(1, none()), none()];
     assert_eq!(
         resolve_row(&nodes(), &states),
         RowResolution::Goes(Reason::Majority)
@@ -571,4 +586,15 @@ fn what_was_skipped_counts_against_the_version_that_was_left_behind() {
     // What the node has written since is its own again.
     let live = RowResolution::Stays(0, Reason::LiveAtAuthor);
     assert_eq!(resolve_row(&nodes(), &[left(4), none(), none()]), live);
+}
+
+#[test]
+fn a_damaged_node_is_no_source() {
+    let states = [row(1, None), row(2, None), row(1, None)];
+    let from = |index| RowResolution::Stays(index, Reason::Majority);
+    assert_eq!(
+        rule::from_healthy_node(from(0), &states, &[0]),
+        Some(from(2))
+    );
+    assert_eq!(rule::from_healthy_node(from(1), &states, &[1]), None);
 }

@@ -21,7 +21,7 @@ pub fn to_send(report: &StatusReport) -> Vec<Finding> {
 }
 
 /// Every node finds these itself, in its own words.
-const MESH_WIDE: [FindingCode; 11] = [
+const MESH_WIDE: [FindingCode; 12] = [
     FindingCode::BackupNoOwner,
     FindingCode::BackupOwnerGone,
     FindingCode::ClockApart,
@@ -31,6 +31,7 @@ const MESH_WIDE: [FindingCode; 11] = [
     FindingCode::LateCommits,
     FindingCode::RowsOrphaned,
     FindingCode::RowsRemoved,
+    FindingCode::RowsRestored,
     FindingCode::RowsSplit,
     FindingCode::TableMismatch,
 ];

@@ -429,6 +429,7 @@ pub fn repository() -> Vec<StanzaContents> {
     for contents in [&mut former, &mut own] {
         contents.coverage = contents.archived_at.map(|until| Coverage {
             archive_timeout_s: None,
+            moved_to: None,
             until,
             partial: vec![Gap {
                 from: Wall(NOW.0 - 7_200_000),

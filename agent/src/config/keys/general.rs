@@ -260,8 +260,8 @@ pub(super) const KEYS: &[ConfigKey] = &[
             "the free space on the WAL's disk, minus the reserve of slots.reserve_percent",
         ),
         "50000",
-        "The most WAL that one node's replication slot may retain, in MB. Beyond this budget the agent drops the \
-         slot, and that node has to resynchronise.",
+        "The most WAL that is retained for a node that is down or stuck, in MB. Beyond this budget the agent drops its \
+         slot, and that node has to resynchronise. For a node that makes progress, only the disk is the limit.",
     ),
     define_key(
         "slots.reserve_percent",

@@ -535,8 +535,8 @@ async fn begin_rejoin(node: &DaemonContext, named: &str) -> anyhow::Result<ActOu
     )))
 }
 
-/// The reason why a node must keep its data. Only a quarantined node discards it, and only if the operator has named
-/// it.
+/// The reason why a node that is no ready member must keep its data. Only a quarantined one discards it, and only if the
+/// operator has named it.
 fn reason_to_keep_data(
     lifecycle: &Lifecycle,
     in_cluster: bool,
@@ -556,7 +556,7 @@ fn reason_to_keep_data(
     }
     if lifecycle.quarantined.is_none() {
         return Some(format!(
-            "{name} is not quarantined, and its data belongs to the mesh: pgaa-agent status"
+            "{name} is not quarantined, and no ready member: pgaa-agent status"
         ));
     }
     (!in_cluster)

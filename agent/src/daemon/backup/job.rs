@@ -3,7 +3,9 @@
 use super::BackupKeeper;
 use super::archive::find_stanza;
 use super::backoff::AGAIN_MAX;
-use super::retention::{expire_former_stanzas, former_stanzas, kept_from, label_stanzas};
+use super::retention::{
+    expire_former_stanzas, former_stanzas, kept_from, label_stanzas, may_expire,
+};
 use crate::backup::{
     BackupError, BackupNotes, CopyProgress as Copied, PgBackRest, PgBackRestVersion,
 };
@@ -156,12 +158,7 @@ impl BackupKeeper {
     }
 
     fn location(&self) -> Option<String> {
-        let backup = &self.node.settings.backup;
-        Some(format!(
-            "{} {}",
-            backup.repository.as_ref()?.describe(),
-            backup.path.display()
-        ))
+        super::signs::location(&self.node.settings.backup)
     }
 
     fn store_location(&mut self) {
@@ -285,7 +282,8 @@ impl BackupKeeper {
                     .filter(|_| !mesh.label.ancestors.is_empty()),
             };
             let mut progress = |step: Copied| done.store(step.done, Ordering::Relaxed);
-            tool.backup(&own, kind, &notes, &mut progress)
+            let may_expire = may_expire(&node);
+            tool.backup(&own, (kind, may_expire), &notes, &mut progress)
                 .await
                 .map_err(error_text)?;
             let contents = tool.contents().await.map_err(error_text)?;
@@ -293,7 +291,9 @@ impl BackupKeeper {
             let keep = node.settings.backup.keep;
             let from = kept_from(&contents, &own, keep, node.clocks.wall());
             label_stanzas(&tool, &contents, &former, &mesh.label).await;
-            expire_former_stanzas(&tool, &contents, &former, from).await;
+            if may_expire {
+                expire_former_stanzas(&tool, &contents, &former, from).await;
+            }
             Ok(JobResult {
                 contents: Some(tool.contents().await.map_err(error_text)?),
                 ..JobResult::default()

@@ -12,6 +12,7 @@ mod job;
 pub mod proof;
 mod report;
 mod retention;
+mod signs;
 mod unconfigured;
 
 pub use commands::{list_backups, move_to, run_now, show_owner};
@@ -74,14 +75,17 @@ struct BackupKeeper {
 /// Keeps the backups for as long as the task lives.
 pub async fn run(node: Arc<BackupContext>) {
     let Some(tool) = node.backups.tool.clone() else {
-        return unconfigured::run(&node).await;
+        tokio::join!(unconfigured::run(&node), signs::record_moves(&node));
+        return;
     };
     if node.settings.restore.is_drill {
         return std::future::pending().await;
     }
     tokio::join!(
         manage_backups(Arc::clone(&node), tool.clone()),
-        coverage::store_on_change(&node, &tool)
+        coverage::store_on_change(&node, &tool),
+        signs::beat_while_unarchived(&node, &tool),
+        signs::record_moves(&node)
     );
 }
 

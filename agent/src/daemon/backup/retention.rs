@@ -3,12 +3,33 @@
 use super::archive::find_stanza;
 use crate::backup::PgBackRest;
 use crate::config::Keep;
+use crate::daemon::state::agent::AgentState;
 use log::{info, warn};
 use pgaa_core::backup::meshes::MeshLabel;
 use pgaa_core::backup::repository::{StanzaContents, restore_windows};
 use pgaa_core::backup::{BackupKind, Stanza};
+use pgaa_core::cluster::roster::Roster;
 use pgaa_core::ids::NodeId;
 use pgaa_core::time::Wall;
+
+/// A clock that is ahead would make recent backups look old. A jump makes a backup due before any finding shows it, so the clock is
+/// compared with the heartbeats of the other nodes.
+pub(super) fn may_expire(node: &AgentState) -> bool {
+    const SKEW_MS_MAX: i64 = 3_600_000;
+    let (Some(_), Some(facts)) = (node.settings.backup.keep.days, node.server.last_facts()) else {
+        return node.settings.backup.keep.days.is_none();
+    };
+    let members = node
+        .cluster
+        .with_roster(Roster::members)
+        .unwrap_or_default();
+    let others = facts
+        .heartbeats
+        .iter()
+        .filter(|(of, _)| **of != node.id() && members.contains(of));
+    let newest = others.map(|(_, it)| it.sent_at).max();
+    newest.is_none_or(|it| node.clocks.wall().0.saturating_sub(it.0) < SKEW_MS_MAX)
+}
 
 /// The stanzas of `idle`, this mesh's nodes that don't archive. One of an unknown node may be another mesh's.
 pub(super) fn former_stanzas(

@@ -2,7 +2,6 @@
 //!
 //! The founding protocol picks that machine, and forms no cluster without its database. A member never restores.
 
-use crate::clock::kernel;
 use crate::config::Repository;
 use crate::daemon::state::context::ClusterContext;
 use crate::daemon::state::formation::RestoreProgress;
@@ -15,6 +14,7 @@ use jiff::tz::TimeZone;
 use log::info;
 use pgaa_core::restore::first_boot::{FirstBoot, SilenceTimer};
 use pgaa_core::restore::found::Role;
+use pgaa_core::time::Wall;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -131,7 +131,17 @@ async fn await_source(
                 continue;
             }
             FirstBoot::StartEmpty => formation.set_restore(None),
-            FirstBoot::Wait { archived_at, until } => {
+            FirstBoot::Superseded(place) => bail!(
+                "the mesh has moved its backups to {place}, so this repository lacks its later commits. Correct [backup]; or to \
+                 restore this older state, set restore.target_time = \"latest\""
+            ),
+            FirstBoot::Wait { archived_at, left } => {
+                let until = Wall(
+                    node.clocks
+                        .wall()
+                        .0
+                        .saturating_add(left.as_millis().try_into()?),
+                );
                 let [archived_at, until] =
                     [archived_at, until].map(|it| words::format_time(it, &TimeZone::system()));
                 formation.set_restore(Some(RestoreProgress::Waiting(format!(
@@ -161,18 +171,11 @@ async fn read_repository(
         "{} doesn't exist: mount or create it",
         backup.path.display()
     );
-    let now = node.clocks.wall();
-    let contents = program_of(&node.settings)?.contents().await?;
-    // A clock that is ahead would make a running mesh look lost.
-    let is_synchronised = kernel::query_status().is_ok_and(|it| it.follows);
-    let observed = silence.observe(&contents, node.clocks.mono());
-    let assumed = observed.filter(|_| !is_synchronised).unwrap_or(now);
-    let mut decision = node
+    let program = program_of(&node.settings)?;
+    let (contents, heartbeat) = (program.contents().await?, program.heartbeat().await?);
+    let silent_for = silence.observe(&contents, heartbeat, node.clocks.mono());
+    Ok(node
         .settings
         .restore
-        .decide(&contents, backup.archive_timeout_s, assumed);
-    if let FirstBoot::Wait { until, .. } = &mut decision {
-        until.0 = until.0.saturating_add(now.0.saturating_sub(assumed.0));
-    }
-    Ok(decision)
+        .decide(&contents, backup.archive_timeout_s, silent_for))
 }

@@ -3,6 +3,7 @@
 
 use crate::daemon::local::providers;
 use crate::daemon::state::context::FailoverContext;
+use crate::postgres::{SourceError, WireError};
 use pgaa_core::ids::NodeId;
 use pgaa_core::time::Mono;
 use std::time::Duration;
@@ -29,8 +30,12 @@ pub async fn is_silent(node: &FailoverContext, member: NodeId) -> bool {
     let Ok(server) = providers::member_server(node, member) else {
         return false;
     };
-    !matches!(
-        timeout(PROBE_MAX, server.query_text("SELECT true")).await,
-        Ok(Ok(_))
-    )
+    match timeout(PROBE_MAX, server.query_text("SELECT true")).await {
+        Ok(Ok(_)) => false,
+        // It is out of connections or memory, or in recovery. Any other refusal may be that of a new machine at its address.
+        Ok(Err(SourceError::Wire(WireError::Refused { refusal, .. }))) => {
+            !refusal.sqlstate.starts_with("53") && refusal.sqlstate != "57P03"
+        }
+        Ok(Err(_)) | Err(_) => true,
+    }
 }

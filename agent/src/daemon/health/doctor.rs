@@ -72,6 +72,7 @@ pub async fn run_checkup(node: &HealthContext) -> anyhow::Result<ActOutcome> {
         suggestions,
         has_one_writer: node.settings.writes.mode == WriteMode::Home,
         durability,
+        archive_timeout_s: node.settings.backup.archive_timeout_s,
         scrape_age: scraped.map(|at| node.clocks.mono().since(at)),
     });
     if node.settings.paths.is_container() {

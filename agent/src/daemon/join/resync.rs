@@ -140,15 +140,34 @@ pub(super) async fn export_database(node: &JoinContext) -> anyhow::Result<()> {
             directory.display()
         );
     }
-    own_server(node)?
-        .dump_everything(&directory.join(UNFINISHED))
-        .await?;
+    dump_readable(node, &directory.join(UNFINISHED)).await?;
     finish_export(&directory, &file)?;
     let text = format!(
         "this node is emptied and resynchronises; its former data is in {} (pg_restore)",
         file.display()
     );
     node.record_event(EventKind::Exported, text);
+    Ok(())
+}
+
+/// A damaged node must not need its damaged tables in order to get rid of them.
+async fn dump_readable(node: &JoinContext, file: &std::path::Path) -> anyhow::Result<()> {
+    let mut omitted = Vec::new();
+    while let Err(error) = own_server(node)?.dump_everything(file, &omitted).await {
+        let is_damaged = node
+            .server
+            .last_facts()
+            .is_some_and(|it| it.storage.checksum_failures > 0);
+        let table = error.unreadable_table().map(str::to_owned);
+        let Some(table) = table.filter(|it| is_damaged && !omitted.contains(it)) else {
+            return Err(error.into());
+        };
+        node.record_event(
+            EventKind::Exported,
+            format!("the export omits the rows of {table}: {error}"),
+        );
+        omitted.push(table);
+    }
     Ok(())
 }
 

@@ -95,6 +95,12 @@ fn note_done_action(node: &AgentState, action: &Action, outcome: &mut PlanOutcom
     {
         report_dropped_slot(node, *subscriber, reason);
     }
+    if let Action::EndTransaction { reason, .. } = action {
+        return node.record_event(
+            EventKind::WalHolderEnded,
+            format!("the agent has ended {reason}"),
+        );
+    }
     let severity = if action.is_destructive() {
         Severity::Warning
     } else {
@@ -111,7 +117,7 @@ fn report_dropped_slot(node: &AgentState, subscriber: NodeId, reason: &str) {
     let name = name.unwrap_or_else(|| subscriber.short());
     node.record_event(
         EventKind::SlotDropped,
-        format!("the slot of {name} was dropped, and {name} lacks changes of this node: {reason}"),
+        format!("the slot of {name} was dropped, and {name} lacks changes of this node until it is resynchronised: {reason}"),
     );
 }
 
@@ -152,6 +158,10 @@ async fn perform_action(
             sql.replication.drop_retaining_slot(slot).await?;
             // It retains some WAL on a disk that is about to fill, and is recreated later.
             discard_value(sql.rows.forget_deletes().await)
+        }
+        Action::EndTransaction { xid, .. } => {
+            sql.instance.end_transaction(*xid).await?;
+            discard_value(sql.rows.log_running_transactions().await)
         }
         Action::Checkpoint => discard_value(sql.instance.checkpoint().await),
         Action::EnsureLocalNode => {

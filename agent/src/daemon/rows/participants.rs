@@ -32,6 +32,7 @@ struct Member {
     node: NodeId,
     name: String,
     address: SocketAddr,
+    is_damaged: bool,
 }
 
 /// Members that are ready, or leave, and answer; this node first.
@@ -80,6 +81,7 @@ impl<'a> Participants<'a> {
                     node: record.node,
                     name,
                     address: record.endpoints.grpc,
+                    is_damaged: record.is_damaged(),
                 });
             }
         }
@@ -121,6 +123,14 @@ impl<'a> Participants<'a> {
     /// The chosen node's index in [`Participants::nodes`].
     pub fn chosen(&self) -> Option<usize> {
         self.chosen
+    }
+
+    /// The indexes of those that have read damaged pages.
+    pub fn damaged(&self) -> Vec<usize> {
+        let members = self.members.iter().enumerate();
+        members
+            .filter_map(|(index, it)| it.is_damaged.then_some(index))
+            .collect()
     }
 
     /// The members whose rows count, and that can't be asked.

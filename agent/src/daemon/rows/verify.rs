@@ -354,6 +354,9 @@ async fn one_table(comparison: Comparison<'_>, name: &str, progress: Progress<'_
             Some(format!("on the node that is right: {SEND_LARGE_OBJECTS}"))
         }
         (Some(from), None) => Some(format!("{from} is not a member that answers")),
+        (Some(from), Some(index)) if participants.damaged().contains(&index) => {
+            Some(format!("{from} has damaged pages: choose another node"))
+        }
         (None, _) if needs_choice => Some("choose the node that is right with --from".to_owned()),
         _ => (keyless && !left_out.is_empty()).then(|| left_out.join("; ")),
     };

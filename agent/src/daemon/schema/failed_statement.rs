@@ -11,6 +11,7 @@ use anyhow::{Context, Result};
 use log::warn;
 use pgaa_core::cluster::lifecycle::Stage;
 use pgaa_core::ids::NodeId;
+use pgaa_core::join::reinit_source;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -18,8 +19,8 @@ use tokio::time::sleep;
 /// The interval between two attempts to write the kept rows.
 const RETRY: Duration = Duration::from_secs(5);
 
-/// Has this node resynchronised from the author of a statement that fails here. Returns the author's name; `None` if no
-/// statement fails.
+/// Has this node resynchronised: from the author of a statement that fails here, or else from any healthy member. Returns the
+/// source's name; `None` if this node is no ready member.
 pub async fn start_resync(node: &SchemaContext) -> Result<Option<String>> {
     let lifecycle = node.cluster.lifecycle();
     let Some(roster) = node
@@ -30,8 +31,12 @@ pub async fn start_resync(node: &SchemaContext) -> Result<Option<String>> {
         return Ok(None);
     };
     let stuck = node.conflicts.stuck().author_of_failed();
-    let Some(author) = stuck.or(node.postgres.ddl.author_of_failed().await?) else {
-        return Ok(None);
+    let author = match stuck.or(node.postgres.ddl.author_of_failed().await?) {
+        Some(author) => author,
+        None => reinit_source(&roster, node.id(), &node.cluster.reach(node.clocks.mono()))
+            .map_err(|why| {
+                anyhow::anyhow!("this node keeps its data, because {why}: pgaa-agent status")
+            })?,
     };
     let name = roster.name_of(author);
     anyhow::ensure!(

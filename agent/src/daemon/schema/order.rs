@@ -161,7 +161,7 @@ fn reference_member(roster: &Roster, me: NodeId, author: NodeId) -> Option<(Node
 /// The comparison's result, for the plan.
 pub fn divergence_failure(node: &SchemaContext) -> Option<(NodeId, ApplyFailure)> {
     let (other, reason) = match (replaced_by(node), *node.schema.differing_member()) {
-        (Some(author), _) => (author, "a schema change can't run here"),
+        (Some(author), _) => (author, "an operator has requested a new copy"),
         (None, other) => (
             other?,
             "the same schema changes ran in a different order, and produced different schemas",

@@ -272,6 +272,7 @@ fn decode_row_state(row: wire::SeenRow) -> Decoded<RowState> {
         row: row.row.map(version).transpose()?,
         deleted_us: row.deleted_us,
         deletes_since_us: row.deletes_since_us,
+        bulk_deleted_us: row.bulk_deleted_us,
         ordered: row.ordered,
         skipped_us: row.skipped_us,
     })
@@ -288,6 +289,7 @@ fn encode_row_state(state: &RowState) -> wire::SeenRow {
         }),
         deleted_us: state.deleted_us,
         deletes_since_us: state.deletes_since_us,
+        bulk_deleted_us: state.bulk_deleted_us,
         ordered: state.ordered,
         skipped_us: state.skipped_us,
     }

@@ -485,6 +485,7 @@ fn seen() -> RowState {
         }),
         deleted_us: Some(-1),
         deletes_since_us: Some(i64::MAX),
+        bulk_deleted_us: Some(3),
         ordered: true,
         skipped_us: Some(i64::MIN),
     }

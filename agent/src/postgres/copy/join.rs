@@ -367,10 +367,9 @@ impl Copier {
             .execute_generated(&sql!("user_objects_drop_ddl"), &[])
             .await?;
         session.rows(&sql!("steps_forget"), &[]).await?;
-        let roles = sql!("roles_forget");
-        session.script(roles.name, roles.text).await?;
-        let public = sql!("public_schema");
-        session.script(public.name, public.text).await?;
+        for script in [sql!("roles_forget"), sql!("public_schema"), sql!("emptied")] {
+            session.script(script.name, script.text).await?;
+        }
         session.commit().await?;
         Ok(())
     }

@@ -7,7 +7,7 @@ use super::client::wire::Wire;
 use super::source::{Source, SourceError};
 use crate::postgres::client::pool::Pool;
 use pgaa_core::failover::admission::ConnectionRefusal;
-use pgaa_core::failover::home_lease::{Phase, Renewal, ServerLease};
+use pgaa_core::failover::home_lease::{Phase, Renewal, ServerLease, Succession};
 use pgaa_core::ids::{Lsn, NodeId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -147,14 +147,24 @@ impl Home {
         )
     }
 
-    /// Advances the sequences to those of other nodes; with `gap` beyond all that a lost home may have used.
-    pub async fn follow_sequences(&self, others: &[String], gap: bool) -> Result<(), SqlError> {
+    /// Advances the sequences to those of other nodes, and beyond those of nodes that can't tell theirs.
+    pub async fn follow_sequences(
+        &self,
+        others: &[String],
+        succession: Succession,
+    ) -> Result<(), SqlError> {
+        let (gap, is_unplanned) = (
+            succession == Succession::Incomplete,
+            succession != Succession::Planned,
+        );
         // Beside older members the gap reads the highest value of each column, which takes long without an index.
-        let session = self
-            .pool
-            .pooled(if gap { Purpose::Copy } else { Purpose::Record });
+        let session = self.pool.pooled(if is_unplanned {
+            Purpose::Copy
+        } else {
+            Purpose::Record
+        });
         session
-            .row(&sql!("follow_sequences"), &[&others, &gap])
+            .row(&sql!("follow_sequences"), &[&others, &gap, &is_unplanned])
             .await?;
         Ok(())
     }

@@ -121,6 +121,15 @@ impl Instance {
         )
     }
 
+    /// Terminates the session of a transaction, if that is still open.
+    pub async fn end_transaction(&self, xid: u32) -> Result<(), SqlError> {
+        self.pool
+            .pooled(Purpose::Long)
+            .rows(&sql!("transaction_end"), &[&xid])
+            .await
+            .map(drop)
+    }
+
     /// Writes a checkpoint.
     pub async fn checkpoint(&self) -> Result<(), SqlError> {
         let sql = sql!("checkpoint");

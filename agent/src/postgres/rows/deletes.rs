@@ -30,7 +30,7 @@ pub const DELETES_SLOT: &str = "pgaa_deletes";
 /// Changes that are read at once. A transaction is never cut.
 const CHANGES: i32 = 100_000;
 
-/// Deletes of one reading that are named. With more the tables are compared as a whole.
+/// Deletes of one reading that are named. With more, the tables that have the most are compared as a whole.
 const GONE_MAX: i64 = 100_000;
 
 /// Each reading begins at the oldest open transaction, so beside a long one they would take quadratic time. Periodic readings are
@@ -119,6 +119,21 @@ impl Rows {
     /// Were whole tables queued since the last call, because too many rows were deleted?
     pub async fn take_truncated(&self) -> bool {
         std::mem::take(&mut self.delete_counters.lock().await.truncated)
+    }
+
+    /// Forgets the bulk deletes whose tables are equal on all nodes.
+    pub async fn settle_bulk_deletes(&self) -> Result<(), SqlError> {
+        self.pool
+            .pooled(Purpose::Queue)
+            .rows(&sql!("bulk_deletes_settle"), &[])
+            .await
+            .map(drop)
+    }
+
+    /// Lets all slots move past the transactions that have ended.
+    pub async fn log_running_transactions(&self) -> Result<(), SqlError> {
+        let session = self.pool.take(Purpose::Decode).await?;
+        note_running(&session).await
     }
 
     /// Notes that a fence of the row check passes this node.
@@ -214,12 +229,16 @@ impl Rows {
         }
         while read < end {
             let part = read_part(&session, end).await?;
-            let queued = deleted_keys(&session, &part).await?;
+            let (queued, bulk) = deleted_keys(&session, &part).await?;
             session.begin().await?;
             queue::enqueue_keys(&session, &queued).await?;
-            if part.is_truncated() {
-                // A row that is gone at its author then counts as deleted.
-                session.rows(&sql!("deletes_known_set"), &[&false]).await?;
+            for table in bulk {
+                session
+                    .rows(
+                        &sql!("bulk_delete_note"),
+                        &[&table, &part.first_xid, &part.last_commit_us],
+                    )
+                    .await?;
                 delete_counters.truncated = true;
             }
             session.commit().await?;
@@ -271,6 +290,9 @@ async fn note_running(session: &Session) -> Result<(), SqlError> {
 struct WalPart {
     changes: i64,
     upto: Option<PgLsn>,
+    /// The oldest transaction with a delete.
+    first_xid: Option<String>,
+    last_commit_us: Option<i64>,
     gone: Vec<(String, i64)>,
     /// For each of those, the insert into another partition that follows it.
     next: Vec<Option<String>>,
@@ -293,14 +315,19 @@ async fn read_part(session: &Session, end: PgLsn) -> Result<WalPart, SqlError> {
     Ok(WalPart {
         changes: column(sql.name, &row, "changes")?,
         upto: column(sql.name, &row, "upto")?,
+        first_xid: column(sql.name, &row, "first_xid")?,
+        last_commit_us: column(sql.name, &row, "last_commit_us")?,
         gone: lines.into_iter().zip(times).collect(),
         next: column(sql.name, &row, "next")?,
     })
 }
 
-/// The keys that a part of the WAL has deleted.
-async fn deleted_keys(session: &Session, part: &WalPart) -> Result<Vec<QueuedKey>, SqlError> {
-    let mut rows: BTreeMap<String, Vec<(DecodedChange, i64, Option<DecodedRow>)>> = BTreeMap::new();
+/// A delete, its commit time, and the row that has replaced it.
+type Removal = (DecodedChange, i64, Option<DecodedRow>);
+
+/// The deletes by table, and the tables that were truncated.
+fn decode_part(part: &WalPart) -> (BTreeMap<String, Vec<Removal>>, BTreeSet<String>) {
+    let mut rows: BTreeMap<String, Vec<Removal>> = BTreeMap::new();
     let mut whole: BTreeSet<String> = BTreeSet::new();
     for ((line, at_us), next) in part.gone.iter().zip(&part.next) {
         let message = decode_write(line).ok().flatten();
@@ -325,8 +352,20 @@ async fn deleted_keys(session: &Session, part: &WalPart) -> Result<Vec<QueuedKey
             Err(error) => warn!("{error}: a delete may go unnoticed"),
         }
     }
-    let mut found = Vec::new();
+    (rows, whole)
+}
+
+/// The keys that a part of the WAL has deleted, and the tables of which it lists only some.
+async fn deleted_keys(
+    session: &Session,
+    part: &WalPart,
+) -> Result<(Vec<QueuedKey>, Vec<String>), SqlError> {
+    let (rows, mut whole) = decode_part(part);
+    // The limit takes deletes from all tables in turn, so it has cut only the longest lists. A table can have two.
+    let longest = rows.values().map(Vec::len).max().unwrap_or_default();
+    let (mut found, mut bulk) = (Vec::new(), Vec::new());
     for (table, mut gone) in rows {
+        let is_cut = part.is_truncated() && gone.len() + 1 >= longest / 2;
         let Some(queries) = queries_if_any(session, &table).await? else {
             continue;
         };
@@ -340,7 +379,8 @@ async fn deleted_keys(session: &Session, part: &WalPart) -> Result<Vec<QueuedKey
             .iter()
             .filter_map(|(c, ..)| c.key(&queries.key))
             .collect();
-        if part.is_truncated() || keys.len() != gone.len() {
+        if is_cut || keys.len() != gone.len() {
+            bulk.extend(is_cut.then(|| table.clone()));
             whole.insert(table);
             continue;
         }
@@ -368,5 +408,5 @@ async fn deleted_keys(session: &Session, part: &WalPart) -> Result<Vec<QueuedKey
             .iter()
             .map(|t| QueuedKey::whole_table(t, QueueReason::Delete)),
     );
-    Ok(found)
+    Ok((found, bulk))
 }

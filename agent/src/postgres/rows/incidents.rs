@@ -97,6 +97,7 @@ impl Rows {
             set_aside: count("set_aside")?,
             merged: count("merged")?,
             counter: count("counter")?,
+            restored: count("restored")?,
         };
         Ok((counts, column(sql.name, &row, "has_outbox")?))
     }
@@ -171,6 +172,15 @@ impl Rows {
             )
             .await?;
         Ok(())
+    }
+
+    /// Records that rows are restored which may have been deleted.
+    pub async fn record_restored(&self, table: &str) -> Result<(), SqlError> {
+        self.pool
+            .pooled(Purpose::Change)
+            .rows(&sql!("incident_restored"), &[&table])
+            .await
+            .map(drop)
     }
 
     /// Closes these incidents, or all, without changing a row. Returns how many there were.

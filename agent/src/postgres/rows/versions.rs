@@ -98,6 +98,15 @@ impl Rows {
             Some(row) => scalar::<Option<i64>>(known.name, &row)?,
             None => Some(i64::MAX),
         };
+        let bulk = sql!("bulk_delete_of");
+        let (first_xid, bulk_us): (u32, Option<i64>) =
+            match session.optional_row(&bulk, &[&table]).await? {
+                Some(row) => (
+                    column(bulk.name, &row, "first_xid")?,
+                    column(bulk.name, &row, "last_commit_us")?,
+                ),
+                None => (0, None),
+            };
         let seen = keys.iter().enumerate().map(|(index, key)| {
             let deleted = deleted.get(&index).copied().unwrap_or_default();
             let row = rows.get(key).copied();
@@ -106,7 +115,12 @@ impl Rows {
             RowState {
                 row,
                 deleted_us: deleted.at_us.max(dropped_us),
-                deletes_since_us: since,
+                deletes_since_us: since.max(bulk_us.filter(|_| row.is_none())),
+                bulk_deleted_us: bulk_us.filter(|_| {
+                    row.is_some_and(|it| {
+                        !it.repaired && it.token.wrapping_sub(first_xid).cast_signed() > 0
+                    })
+                }),
                 ordered: deleted.ordered,
                 skipped_us: deleted.skipped_us,
             }

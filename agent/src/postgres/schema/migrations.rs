@@ -66,6 +66,7 @@ pub(super) const MIGRATIONS: &[Migration] = migrations![
     "0040_flow_control",
     "0041_receivers",
     "0042_invalid_indexes",
+    "0043_evidence",
 ];
 
 #[cfg(test)]

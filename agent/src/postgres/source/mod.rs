@@ -68,6 +68,15 @@ pub enum SourceError {
 }
 
 impl SourceError {
+    /// The table that `pg_dump` could not read. It quotes its statement, which no locale translates.
+    #[must_use]
+    pub fn unreadable_table(&self) -> Option<&str> {
+        let SourceError::Failed { complaint, .. } = self else {
+            return None;
+        };
+        Some(complaint.rsplit_once(" COPY ")?.1.split_once(" (")?.0)
+    }
+
     /// May the same work succeed in a moment? The link was broken, or a schema change came between.
     #[must_use]
     pub fn is_transient(&self) -> bool {
@@ -206,15 +215,24 @@ impl Source {
         self.finish("pg_dump", command).await
     }
 
-    /// Dumps structure and rows of the user's schemas, as they are now.
-    pub async fn dump_everything(&self, to: &Path) -> Result<(), SourceError> {
+    /// Dumps structure and rows of the user's schemas, as they are now, without the rows of damaged pages and of the `omitted` tables.
+    pub async fn dump_everything(&self, to: &Path, omitted: &[String]) -> Result<(), SourceError> {
+        let server = conninfo::with_settings(
+            &self.conninfo,
+            &[LOCK_TIMEOUT, ("zero_damaged_pages", "on")],
+        );
         let mut command = self.command("pg_dump");
         command
             .args(["--format=custom", "--compress=1"])
             .args(["--exclude-schema=pgaa", "--exclude-schema=pglogical"])
             .arg("--file")
             .arg(to)
-            .arg(format!("--dbname={}", self.remote()));
+            .args(
+                omitted
+                    .iter()
+                    .map(|table| format!("--exclude-table-data={table}")),
+            )
+            .arg(format!("--dbname={server}"));
         self.finish("pg_dump", command).await.map(|_| ())
     }
 

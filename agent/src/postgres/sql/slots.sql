@@ -6,6 +6,7 @@ SELECT s.slot_name,
            CASE WHEN pg_catalog.pg_is_in_recovery() THEN NULL
                 ELSE pg_catalog.pg_current_wal_lsn() END,
            s.restart_lsn), 0), 0)::int8 AS retained_bytes,
+       greatest(pg_catalog.pg_wal_lsn_diff(s.confirmed_flush_lsn, s.restart_lsn), 0)::int8 AS pinned_bytes,
        coalesce(s.confirmed_flush_lsn, '0/0') AS confirmed,
        s.active_pid
   FROM pg_catalog.pg_replication_slots AS s

@@ -63,6 +63,8 @@ fn generic_summary(code: FindingCode) -> Option<&'static str> {
         Code::SettingDrift => "a setting differs from what the mesh needs",
         Code::SubscriberStuck => "another member can't apply a transaction",
         Code::TokenLongLived => "a join token stays valid for days",
+        Code::TransactionRetainsWal => "an open transaction retains WAL",
+        Code::ConsumerStale => "a consumer has missed changes",
         Code::UntrustedCode => "other nodes run code of ordinary roles as superuser",
         Code::ApplyBlocked
         | Code::BackupLost
@@ -83,6 +85,7 @@ fn generic_summary(code: FindingCode) -> Option<&'static str> {
         | Code::LoginsRejected
         | Code::CopiesMissing
         | Code::DiskFull
+        | Code::PagesDamaged
         | Code::EdgeDown
         | Code::EdgeMissing
         | Code::EdgeRelayed
@@ -109,6 +112,7 @@ fn generic_summary(code: FindingCode) -> Option<&'static str> {
         | Code::RowsOrphaned
         | Code::RowsRemoved
         | Code::RowsSetAside
+        | Code::RowsRestored
         | Code::RowsSplit
         | Code::SchemaRefused
         | Code::SenderBlocked

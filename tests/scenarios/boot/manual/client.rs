@@ -24,6 +24,15 @@ struct Ledger {
     acknowledged: BTreeSet<u32>,
     /// Written just before a loss that the settings don't cover.
     excused: BTreeSet<u32>,
+    /// The errors that the manual doesn't announce.
+    surprises: Vec<String>,
+}
+
+/// A connection may fail or end, and a node that is no longer the home refuses or undoes the transaction.
+fn is_announced(error: &str) -> bool {
+    error
+        .split_once("ERROR:  ")
+        .is_none_or(|(_, state)| state.starts_with("25006") || state.starts_with("40001"))
 }
 
 /// It stops when it is dropped.
@@ -39,14 +48,23 @@ impl Client {
                 ledger.lock().attempted = number;
                 let insert = format!("insert into entry (number) values ({number})");
                 let psql = format!("{}/psql", pgaa_harness::server::SERVER_BIN);
-                if run(clean("ip")
-                    .args([
-                        "netns", "exec", &namespace, &psql, "-Xq", URL, "-c", &insert,
-                    ])
-                    .env("PGPASSWORD", PASSWORD))
-                .is_ok()
-                {
-                    ledger.lock().acknowledged.insert(number);
+                let arguments = [
+                    "netns",
+                    "exec",
+                    &namespace,
+                    &psql,
+                    "-Xq",
+                    "-vVERBOSITY=sqlstate",
+                    URL,
+                    "-c",
+                    &insert,
+                ];
+                match run(clean("ip").args(arguments).env("PGPASSWORD", PASSWORD)) {
+                    Ok(_) => drop(ledger.lock().acknowledged.insert(number)),
+                    Err(error) => ledger
+                        .lock()
+                        .surprises
+                        .extend(Some(format!("{error:#}")).filter(|it| !is_announced(it))),
                 }
                 thread::sleep(Duration::from_millis(200));
             }
@@ -74,6 +92,7 @@ impl Client {
         ))?;
         let found: BTreeSet<u32> = rows.lines().map(str::parse).collect::<Result<_, _>>()?;
         let ledger = self.0.lock();
+        ensure!(ledger.surprises.is_empty(), "{:?}", ledger.surprises);
         let lost: Vec<&u32> = ledger
             .acknowledged
             .range(..position)

@@ -3,7 +3,7 @@
 mod certificates;
 mod changes;
 mod first_boot;
-mod new_machine;
+pub mod new_machine;
 mod restarts;
 mod trials;
 
@@ -22,7 +22,7 @@ fn command(node: &Node, arguments: &[&str]) -> Result<(bool, String)> {
     Ok((output.status.success(), String::from_utf8(said)?))
 }
 
-fn succeeds(node: &Node, arguments: &[&str]) -> Result<String> {
+pub fn succeeds(node: &Node, arguments: &[&str]) -> Result<String> {
     let (is_done, said) = command(node, arguments)?;
     ensure!(is_done, "{arguments:?}: {said}");
     Ok(said)
@@ -66,7 +66,7 @@ pub fn await_problems(cluster: &Cluster, nodes: &[&Node], codes: &[&str]) -> Res
 }
 
 /// Stops the servers that the agents have started, which are no children of the test.
-struct AgentsServers<'a>(&'a Cluster);
+pub struct AgentsServers<'a>(pub &'a Cluster);
 
 impl Drop for AgentsServers<'_> {
     fn drop(&mut self) {

@@ -12,7 +12,7 @@ use std::fs;
 
 const NOTES: &str = "select string_agg(text, ' ' order by text) from note";
 
-fn boot(cluster: &Cluster, node: &Node, time: &str, more: &str) -> Result<()> {
+pub fn boot(cluster: &Cluster, node: &Node, time: &str, more: &str) -> Result<()> {
     node.configure_agent(&cluster.config(1))?;
     let own = fs::read_to_string(node.config_file())?.replace(
         &cluster.nodes()[0].address().to_string(),
@@ -26,7 +26,7 @@ fn boot(cluster: &Cluster, node: &Node, time: &str, more: &str) -> Result<()> {
     cluster.boot(&[node])
 }
 
-fn await_mesh(cluster: &Cluster, node: &Node) -> Result<()> {
+pub fn await_mesh(cluster: &Cluster, node: &Node) -> Result<()> {
     cluster
         .eventually(BACKUP_MAX, "it is a mesh with a backup", |it| {
             it.assembled_among(&[node]).and_then(|()| covered(node))
@@ -35,7 +35,7 @@ fn await_mesh(cluster: &Cluster, node: &Node) -> Result<()> {
 }
 
 /// Returns a time after the commit, once that can be restored.
-fn write(cluster: &Cluster, node: &Node, text: &str) -> Result<String> {
+pub fn write(cluster: &Cluster, node: &Node, text: &str) -> Result<String> {
     node.application_sql(&format!("create table if not exists note (text text primary key); insert into note values ('{text}')"))?;
     let at: jiff::Timestamp = node.sql("select now() + '1 s'")?.parse()?;
     cluster.eventually(seconds(60), "it can be restored", |_| {
@@ -50,7 +50,7 @@ fn write(cluster: &Cluster, node: &Node, text: &str) -> Result<String> {
     Ok(at.to_string())
 }
 
-fn destroy(node: &Node) -> Result<()> {
+pub fn destroy(node: &Node) -> Result<()> {
     node.kill9_agent()?;
     let mut stop = as_server(format!("{}/pg_ctl", pgaa_harness::server::SERVER_BIN));
     run(stop

@@ -4,29 +4,36 @@ use crate::{ASSEMBLY_MAX, RECOVERY_MAX, seconds};
 use anyhow::{Context, Result, ensure};
 use pgaa_core::cluster::state::NodeState;
 use pgaa_harness::answers::await_answer;
+use pgaa_harness::cluster::Cluster;
 use pgaa_harness::command::server_file;
 use pgaa_harness::node::Node;
 use pgaa_harness::scenario::play_unstarted;
 use std::fs;
 use std::thread::sleep;
 
+/// Boots the first three nodes.
+fn start(cluster: &Cluster) -> Result<[&Node; 4]> {
+    let [a, b, old, new]: [&Node; 4] = cluster.each()?;
+    for node in cluster.nodes() {
+        node.configure_agent(&cluster.config(3))?;
+        let text = fs::read_to_string(node.config_file())?;
+        server_file(
+            &node.config_file(),
+            &text.replace("[cluster]\n", "[cluster]\nreplace_after_s = 10\n"),
+            0o644,
+        )?;
+    }
+    cluster.boot(&[a, b, old])?;
+    cluster.eventually(ASSEMBLY_MAX, "three nodes are a mesh", |it| {
+        it.assembled_among(&[a, b, old])
+    })?;
+    Ok([a, b, old, new])
+}
+
 #[test]
 fn a_new_machine_replaces_a_silent_member_which_returns_to_quarantine() -> Result<()> {
     play_unstarted(4, |cluster| {
-        let [a, b, old, new]: [&Node; 4] = cluster.each()?;
-        for node in cluster.nodes() {
-            node.configure_agent(&cluster.config(3))?;
-            let text = fs::read_to_string(node.config_file())?;
-            server_file(
-                &node.config_file(),
-                &text.replace("[cluster]\n", "[cluster]\nreplace_after_s = 10\n"),
-                0o644,
-            )?;
-        }
-        cluster.boot(&[a, b, old])?;
-        cluster.eventually(ASSEMBLY_MAX, "three nodes are a mesh", |it| {
-            it.assembled_among(&[a, b, old])
-        })?;
+        let [a, b, old, new] = start(cluster)?;
         old.application_sql(
             "create table note (text text primary key); insert into note values ('sent')",
         )?;
@@ -82,5 +89,32 @@ fn a_new_machine_replaces_a_silent_member_which_returns_to_quarantine() -> Resul
         )?;
         old.refuses("insert into note values ('later')", "rejects connection")?;
         await_answer(cluster, &[a, b, new], "select text from note", "sent")
+    })
+}
+
+#[test]
+fn a_member_that_is_out_of_connections_is_not_replaced() -> Result<()> {
+    play_unstarted(4, |cluster| {
+        let [a, _, busy, new] = start(cluster)?;
+        busy.kill9_agent()?;
+        let mut sessions = Vec::new();
+        let mut fill = || {
+            sessions.extend(std::iter::from_fn(|| {
+                pgaa_harness::session::Session::open_as_admin(busy).ok()
+            }))
+        };
+        fill();
+        cluster.boot(&[new])?;
+        for _ in 0..25 {
+            fill();
+            sleep(seconds(1));
+        }
+        ensure!(
+            a.status()?
+                .members
+                .iter()
+                .any(|member| member.name == busy.name())
+        );
+        new.tells("join_problem", "doesn't answer")
     })
 }

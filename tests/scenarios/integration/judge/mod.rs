@@ -5,6 +5,7 @@
 mod catalog;
 mod checks;
 mod concurrent;
+mod damage;
 mod faults;
 mod jobs;
 mod journal;

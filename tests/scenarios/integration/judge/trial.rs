@@ -106,6 +106,7 @@ impl<'a> Trial<'a> {
         }
         checks::await_verdict(self)?;
         checks::decide_journal(self)?;
+        super::damage::lose_and_repair(self)?;
         checks::accept_incidents(self)?;
         if self.odd_settings {
             for (name, _) in ODD_SETTINGS {

@@ -25,6 +25,31 @@ fn consume_one_commit(cluster: &Cluster, provider: &Node, subscriber: &Node) -> 
 }
 
 #[test]
+fn a_relay_that_takes_long_costs_no_resynchronisation() -> Result<()> {
+    play_on(3, NOTE, |cluster, all @ [a, _, c]| {
+        a.sql(
+            "create function slow() returns trigger language plpgsql as $$ begin
+                 perform pg_sleep(45) where to_json(new)::text ~ ':2' and pg_postmaster_start_time() > tg_argv[0]::timestamptz; return new; end $$",
+        )?;
+        a.sql(&format!(
+            "create trigger slow before insert on note for each row execute function slow('{}'); alter table note enable replica trigger slow",
+            a.sql("select now()")?
+        ))?;
+        consume_one_commit(cluster, a, c)?;
+        await_row(
+            cluster,
+            c,
+            "select from pg_stat_activity where wait_event = 'PgSleep'",
+        )?;
+        std::thread::sleep(seconds(40));
+        await_answer(cluster, &all, NOTES, "1 2 3")?;
+        cluster.await_assembly(RECOVERY_MAX)?;
+        ensure!(!has_event(c, "resyncing")?);
+        Ok(())
+    })
+}
+
+#[test]
 fn a_peer_relays_what_another_reader_has_consumed() -> Result<()> {
     play_on(3, NOTE, |cluster, all @ [a, _, c]| {
         consume_one_commit(cluster, a, c)?;

@@ -22,6 +22,7 @@ fn concurrently(cluster: &Cluster, on_a: &str, on_b: &str) -> Result<()> {
 /// Waits until every node reports so many removed, undone, orphaned and split rows.
 fn await_incidents(cluster: &Cluster, [removed, undone, orphan, split]: [u64; 4]) -> Result<()> {
     let expected = IncidentCounts {
+        restored: 0,
         counter: 0,
         removed,
         undone,

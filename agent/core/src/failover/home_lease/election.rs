@@ -1,6 +1,8 @@
 //! Makes this node the home: votes, then all that the members have, then the first write.
 
-use super::host::{HomeLeaseHost, HomeRequest, HomeResponse, Obstacle, Phase, Positions, Reply};
+use super::host::{
+    HomeLeaseHost, HomeRequest, HomeResponse, Obstacle, Phase, Positions, Reply, Succession,
+};
 use super::voter::{Vote, answer_request, vote_of};
 use super::{Floor, PHASE_MAX, RETRY};
 use crate::ids::{Lsn, NodeId};
@@ -298,18 +300,24 @@ async fn open_term(
             .get(voter)
             .filter(|answer| answer.positions.is_some())
     };
+    // The former home is no voter any more if it was removed.
+    let mut writers = fences
+        .voters
+        .iter()
+        .chain(&former)
+        .filter(|it| !host.is_witness(**it));
     let former = former.as_ref().and_then(fenced);
-    let is_complete = is_planned && former.is_some()
-        || fences
-            .voters
-            .iter()
-            .all(|voter| host.is_witness(*voter) || fenced(voter).is_some());
+    let succession = match former {
+        Some(_) if is_planned => Succession::Planned,
+        _ if writers.all(|it| fenced(it).is_some()) => Succession::Complete,
+        _ => Succession::Incomplete,
+    };
     let values = fences
         .voters
         .iter()
         .filter_map(fenced)
         .map(|answer| answer.sequences.clone());
-    let adopted = host.begin_term(values.collect(), !is_complete);
+    let adopted = host.begin_term(values.collect(), succession);
     run_while_holding(host, adopted, hold)
         .await
         .ok_or(Obstacle::Unable(me))?;

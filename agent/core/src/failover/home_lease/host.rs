@@ -206,7 +206,17 @@ pub trait HomeLeaseHost {
     async fn spooled(&self) -> Option<Positions>;
     /// A position behind all commits of this node, which its subscribers will reach, and the values of its sequences.
     async fn fence(&self) -> Option<(Lsn, String)>;
-    /// Marks the commits of former homes that follow as late, and advances the local sequences to these values. With `gap` also
-    /// beyond what a lost home may have used since.
-    async fn begin_term(&self, values: Vec<String>, gap: bool) -> Option<()>;
+    /// Marks the commits of former homes that follow as late, and advances the local sequences to these values, or beyond them.
+    async fn begin_term(&self, values: Vec<String>, succession: Succession) -> Option<()>;
+}
+
+/// How much a new home knows of the sequence values that were used.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Succession {
+    /// The former home has handed over its exact values.
+    Planned,
+    /// All members have told theirs. Nodes that were removed, emptied or lost with a former mesh may have gone further.
+    Complete,
+    /// A node that may have taken writes hasn't answered.
+    Incomplete,
 }

@@ -12,7 +12,7 @@ mod voter;
 pub use floor::{Commits, Floor, FloorKeeper};
 pub use host::{
     HomeLeaseHost, HomeLeaseView, HomeRequest, HomeResponse, Obstacle, Phase, Positions, Readiness,
-    Renewal, Reply, ServerLease,
+    Renewal, Reply, ServerLease, Succession,
 };
 pub use keeper::{maintain_lease, move_home};
 pub use voter::{Vote, Voter, answer_request, extend_for_restart, renew_grant};

@@ -293,6 +293,7 @@ pub(super) fn link(postgres: &mut PostgresFacts, n: u128) {
             sender: Some(100),
             wal_status: "reserved".to_owned(),
             retained_bytes: 0,
+            pinned_bytes: 0,
             confirmed: Lsn(0),
             recreated: false,
         },

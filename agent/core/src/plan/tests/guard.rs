@@ -144,3 +144,29 @@ fn the_limit_of_postgresql_follows_the_disk() {
     world.postgres_mut().backstop_bytes = None;
     assert_eq!(world.text(), "", "it is not ours");
 }
+
+#[test]
+fn a_peer_that_has_confirmed_all_keeps_its_slot_and_the_transaction_ends() {
+    let mut world = World::with_held(10, 60);
+    world.slot_mut(2).pinned_bytes = 60 * GB;
+    assert_eq!(world.text(), "");
+    world.postgres_mut().storage.holders = vec![crate::observed::storage::WalHolder {
+        xid: 7,
+        is_prepared: false,
+        description: String::new(),
+        remedy: String::new(),
+    }];
+    let is_ended = |world: &World| {
+        matches!(
+            world.plan().actions[..],
+            [Action::EndTransaction { xid: 7, .. }]
+        )
+    };
+    assert!(is_ended(&world));
+    world.disk(1000, 900);
+    assert_eq!(world.text(), "");
+    world.postgres_mut().storage.slot_limit_bytes = Some(65 * GB);
+    assert!(is_ended(&world), "before PostgreSQL's own limit");
+    world.postgres_mut().storage.holders[0].is_prepared = true;
+    assert_eq!(world.text(), "Critical transaction_retains_wal\n");
+}

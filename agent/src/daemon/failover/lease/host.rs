@@ -13,7 +13,7 @@ use pgaa_core::cluster::membership::membership_voters;
 use pgaa_core::cluster::roster::Roster;
 use pgaa_core::failover::home_lease::{
     HomeLeaseHost, HomeLeaseView, HomeRequest, LeasePace, Phase, Positions, Readiness, Renewal,
-    Reply, ServerLease, Voter,
+    Reply, ServerLease, Succession, Voter,
 };
 use pgaa_core::ids::{Lsn, NodeId, pglogical_node_name};
 use pgaa_core::time::{Mono, Wall};
@@ -355,14 +355,18 @@ impl HomeLeaseHost for LeaseHost<'_> {
         Some((position, ok_or_log("reading sequences", sequences)?))
     }
 
-    async fn begin_term(&self, values: Vec<String>, gap: bool) -> Option<()> {
+    async fn begin_term(&self, values: Vec<String>, succession: Succession) -> Option<()> {
         ok_or_log(
             "beginning the term",
             self.node.postgres.home.begin_term().await,
         )?;
         ok_or_log(
             "advancing sequences",
-            self.node.postgres.home.follow_sequences(&values, gap).await,
+            self.node
+                .postgres
+                .home
+                .follow_sequences(&values, succession)
+                .await,
         )
     }
 }

@@ -96,7 +96,10 @@ async fn follow_sequences(node: &FailoverContext, home: NodeId) -> anyhow::Resul
         if values != last {
             node.postgres
                 .home
-                .follow_sequences(std::slice::from_ref(&values), false)
+                .follow_sequences(
+                    std::slice::from_ref(&values),
+                    home_lease::Succession::Planned,
+                )
                 .await?;
             last = values;
         }

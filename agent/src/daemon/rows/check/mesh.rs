@@ -137,6 +137,15 @@ impl Rows for MemberRows<'_> {
         noted.map_err(|error| ComparisonFailure(error.to_string()))
     }
 
+    fn damaged(&self) -> Vec<usize> {
+        self.0.damaged()
+    }
+
+    async fn note_doubtful_restore(&self, table: &str) -> Result<(), ComparisonFailure> {
+        let recorded = self.0.node().postgres.rows.record_restored(table).await;
+        recorded.map_err(|error| ComparisonFailure(error.to_string()))
+    }
+
     fn chosen(&self) -> Option<usize> {
         self.0.chosen()
     }

@@ -283,6 +283,7 @@ async fn check_queue(
     let mut queued = node.postgres.rows.queued_rows(ROUND_MAX).await?;
     let waiting = count_queued(node, queued.len()).await?;
     missing::refresh_counts(node).await?;
+    node.postgres.rows.settle_bulk_deletes().await?;
     let lost = node.postgres.rows.has_lost_queued_keys().await?;
     node.rows
         .update_view(|view| view.set_waiting(waiting, lost));

@@ -80,6 +80,8 @@ fn incident_summary(incident: &Incident) -> String {
         "counter" => format!(
             "was repaired, and may lack increments: {reason}; check it, and correct it with SQL"
         ),
+        "restored" => "lacked rows on some nodes, which have got them back because no delete of them is known. pgaa.repairs on those \
+                       nodes lists them with the rule 'deletes unknown'; delete any that should be gone".to_owned(),
         "removed" => format!("was removed: ({other}) has its unique value"),
         "undone" => format!("lost an update: ({other}) has the unique value"),
         "orphan" => format!("refers to a row of {other_table} that doesn't exist"),

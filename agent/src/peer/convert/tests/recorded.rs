@@ -424,6 +424,7 @@ fn rows(note: &mut impl FnMut(&str, Vec<u8>)) {
         row: Some(version),
         deleted_us: Some(8),
         deletes_since_us: Some(9),
+        bulk_deleted_us: None,
         ordered: true,
         skipped_us: Some(10),
     };

@@ -24,6 +24,12 @@ BEGIN
           WHERE s.seqincrement > 0 AND NOT s.seqcycle
           GROUP BY s.seqrelid, s.seqmax
          HAVING pg_catalog.max(p.given) > pgaa.given_value(s.seqrelid);
+        PERFORM pg_catalog.setval(s.seqrelid, greatest(pg_catalog.min(p.given), s.seqmin))
+           FROM pg_catalog.pg_sequence AS s
+           JOIN pgaa.sequence_position AS p ON (p.sequence, p.low, p.high) = (s.seqrelid, s.seqmin, s.seqmax) AND p.first IS NOT NULL
+          WHERE s.seqincrement < 0 AND NOT s.seqcycle
+          GROUP BY s.seqrelid, s.seqmin
+         HAVING (pg_catalog.min(p.given) >= pg_catalog.pg_sequence_last_value(s.seqrelid)) IS NOT TRUE;
         IF EXISTS (SELECT FROM pgaa.sequence_position AS p WHERE p.first IS NOT NULL) THEN
             CREATE SCHEMA pgaa_restored;
             EXECUTE 'CREATE TABLE pgaa_restored.sequence_position AS TABLE pgaa.sequence_position';

@@ -24,7 +24,7 @@ WITH changes AS MATERIALIZED (
       FROM changes AS c
      WHERE c.data LIKE 'COMMIT %'
 ), gone AS (
-    SELECT c.data, t.at_us,
+    SELECT c.data, c.xid, t.at_us,
            CASE WHEN pg_catalog.split_part(c.next, ': ', 2) = 'INSERT'
                  AND pg_catalog.split_part(c.next, ': ', 1) <> pg_catalog.split_part(c.data, ': ', 1)
                  AND p.roots -> pg_catalog.split_part(c.next, ': ', 1) = p.roots -> pg_catalog.split_part(c.data, ': ', 1)
@@ -44,6 +44,8 @@ WITH changes AS MATERIALIZED (
 )
 SELECT (SELECT pg_catalog.count(*) FROM changes) AS changes,
        (SELECT pg_catalog.max(t.lsn) FROM commits AS t) AS upto,
+       (SELECT g.xid::text FROM gone AS g ORDER BY pg_catalog.age(g.xid) DESC LIMIT 1) AS first_xid,
+       (SELECT pg_catalog.max(t.at_us) FROM commits AS t) AS last_commit_us,
        coalesce((SELECT pg_catalog.array_agg(g.data) FROM gone AS g), '{}') AS lines,
        coalesce((SELECT pg_catalog.array_agg(g.at_us) FROM gone AS g), '{}') AS times,
        coalesce((SELECT pg_catalog.array_agg(g.next) FROM gone AS g), '{}') AS next

@@ -6,6 +6,20 @@ SELECT coalesce(pg_catalog.json_object_agg(s.seqrelid::regclass::text, p.given) 
   FROM pgaa.user_sequences() AS s, pgaa.own_position(s, 0, false) AS p WHERE pgaa.shares_sequences()
 $function$;
 
+-- The same for each node that is no member any more, by the positions that came with its transactions. That includes a member's
+-- database from before its resynchronisation, and the mesh that this one was restored from.
+CREATE OR REPLACE FUNCTION pgaa.departed_values() RETURNS SETOF text LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+    RETURN QUERY
+    SELECT pg_catalog.json_object_agg(s.seqrelid::regclass::text, p.given)::text
+      FROM pgaa.sequence_position AS p JOIN pg_catalog.pg_sequence AS s ON s.seqrelid = p.sequence
+     WHERE p.is_current AND p.first IS NOT NULL AND p.given BETWEEN s.seqmin AND s.seqmax AND p.node NOT IN (SELECT pgaa.member_numbers())
+       -- An old position in a cycle may look like a new one.
+       AND NOT s.seqcycle
+     GROUP BY p.node;
+END
+$function$;
+
 -- Gives sequences that had a range for each node all values of their type again.
 CREATE OR REPLACE FUNCTION pgaa.lift_ranges() RETURNS void LANGUAGE plpgsql AS $function$
 DECLARE

@@ -35,6 +35,8 @@ VALUES
     ('conflict_tally', 'conflict_tally_pkey', NULL, 'PRIMARY KEY (since, object_schema, object_name, remote_node, local_tuple_origin, conflict_type, conflict_resolution)'),
     ('copy_step', 'copy_step_pkey', NULL, 'PRIMARY KEY (snapshot, name)'),
     ('deletes_known', 'deletes_known_pkey', NULL, 'PRIMARY KEY (only_row)'),
+    ('bulk_delete', 'bulk_delete_pkey', NULL, 'PRIMARY KEY (relation)'),
+    ('stale_slot', 'stale_slot_pkey', NULL, 'PRIMARY KEY (name)'),
     ('invalid_index', 'invalid_index_pkey', NULL, 'PRIMARY KEY (relation, name)'),
     ('discarded_row', 'discarded_row_pkey', NULL, 'PRIMARY KEY (id)'),
     ('former_table', 'former_table_pkey', NULL, 'PRIMARY KEY (name)'),

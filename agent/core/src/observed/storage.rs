@@ -1,0 +1,29 @@
+//! Facts about a server's disk: the transactions that retain its WAL, and damage.
+
+use serde::Deserialize;
+
+/// See the module's description.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
+pub struct StorageFacts {
+    /// The transactions that account for most of the WAL that every slot retains, the oldest first.
+    pub holders: Vec<WalHolder>,
+    /// `max_slot_wal_keep_size` in bytes, whoever has set it.
+    pub slot_limit_bytes: Option<u64>,
+    /// Pages of the mesh's database that were read with a wrong checksum.
+    pub checksum_failures: u64,
+    /// Users' logical slots from before this node was resynchronised.
+    pub stale_slots: Vec<String>,
+}
+
+/// An open transaction. Logical slots retain all WAL since its first write, in whichever database it runs.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+pub struct WalHolder {
+    /// The transaction's ID.
+    pub xid: u32,
+    /// Has it no session any more?
+    pub is_prepared: bool,
+    /// The transaction, for messages.
+    pub description: String,
+    /// The SQL that ends it.
+    pub remedy: String,
+}

@@ -1,0 +1,26 @@
+//! Reports damaged pages, and the slots of consumers that a resynchronisation has left behind.
+
+use super::{Plan, View};
+use crate::finding::{Finding, FindingCode, Health, Subject};
+
+pub(super) fn add_findings(view: &View<'_>, plan: &mut Plan) {
+    let storage = &view.postgres.storage;
+    if storage.checksum_failures > 0 {
+        let name = view.roster.name_of(view.inputs.me);
+        plan.findings.push(Finding {
+            severity: Health::Critical,
+            code: FindingCode::PagesDamaged.into(),
+            text: format!("PostgreSQL has read pages with a wrong checksum on {name}, so no join or repair copies rows from it"),
+            command: format!("check the disk; then copy the database from a healthy member: pgaa-agent node reinit {name}"),
+            subject: Subject::default(),
+        });
+    }
+    // Names of slots have only letters, digits and underscores.
+    plan.findings.extend(storage.stale_slots.iter().map(|slot| Finding {
+        severity: Health::Degraded,
+        code: FindingCode::ConsumerStale.into(),
+        text: format!("the slot {slot} is from before this node was resynchronised, so its consumer has missed changes"),
+        command: format!("set the consumer up again with a new initial copy; then DELETE FROM pgaa.stale_slot WHERE name = '{slot}'"),
+        subject: Subject::default(),
+    }));
+}
