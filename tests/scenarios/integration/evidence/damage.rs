@@ -58,6 +58,7 @@ fn heal(settings: &str) -> Result<()> {
             String::from_utf8(repair.stdout)?.contains("damaged") && b.sql("table blocker")? == "1"
         );
         b.sql_unsent("delete from blocker")?;
+        b.order(&["verify", "blocker"])?;
 
         c.stop_postgres()?;
         cluster.eventually(seconds(60), "it is noticed", |_| {

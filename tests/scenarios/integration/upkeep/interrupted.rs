@@ -72,7 +72,13 @@ fn an_index_is_invalid_everywhere_and_any_node_completes_or_drops_it() -> Result
                 (CREATE, a, "reindex index concurrently by_mail", "by_mail|t"),
                 (DROP, b, "reindex index by_mail", "by_mail|t"),
                 (DROP, b, DROP, ""),
-                (CREATE, a, "truncate note", "by_mail|t"),
+                // PostgreSQL would leave a unique index invalid.
+                (
+                    "create index concurrently by_mail on note (mail)",
+                    a,
+                    "truncate note",
+                    "by_mail|t",
+                ),
                 (
                     DROP,
                     a,

@@ -11,7 +11,8 @@ SELECT i.relation, i.name, i.is_unsent, c.oid, x.indisvalid, x.indisunique, c.re
 $function$;
 
 -- Sends the indexes that have become valid: REINDEX, TRUNCATE and any rewrite of the table do that, without an event trigger.
--- With `failed` it also sends those whose build has failed, as invalid ones. To be called after need_schema_lease().
+-- With `failed`, in the agent's own transaction, it also sends those whose build has failed, as invalid ones. Otherwise a statement
+-- follows in the same transaction, which couldn't wait for a concurrent build. To be called after need_schema_lease().
 CREATE OR REPLACE FUNCTION pgaa.publish_index_states(failed boolean) RETURNS void
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET standard_conforming_strings = on
     SET datestyle = 'ISO' SET intervalstyle = 'postgres' SET extra_float_digits = 1 AS $function$
@@ -34,7 +35,8 @@ BEGIN
         PERFORM pgaa.record_change(
             pg_catalog.pg_get_userbyid(one.owner),
             ARRAY['search_path=' || one.search_path] || CASE WHEN NOT one.is_valid THEN ARRAY['pgaa.leaves_unbuilt=on'] END,
-            'CREATE INDEX', pg_catalog.regexp_replace(d.statement, 'INDEX', 'INDEX CONCURRENTLY IF NOT EXISTS'), NULL)
+            'CREATE INDEX', pg_catalog.regexp_replace(d.statement, 'INDEX',
+                CASE WHEN failed THEN 'INDEX CONCURRENTLY IF NOT EXISTS' ELSE 'INDEX IF NOT EXISTS' END), NULL)
            FROM pg_catalog.pg_get_indexdef(one.index) AS d(statement) WHERE d.statement IS NOT NULL;
     END LOOP;
 END
