@@ -29,6 +29,8 @@ pub struct Settings {
     pub notifies: Option<bool>,
     /// `durability.max_lag_s`; `None` leaves it to the release that has founded the mesh.
     pub max_lag_s: Option<u16>,
+    /// `cluster.stall_timeout_s`
+    pub stall_timeout: Duration,
     /// Where applications can write.
     pub writes: WriteSettings,
     /// The local PostgreSQL.

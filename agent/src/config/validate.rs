@@ -182,6 +182,10 @@ impl Check<'_> {
             late_joins: Duration::from_secs(3_600 * self.number::<u64>("cluster.late_joins_h")),
 
             notifies: self.text("cluster.notify").map(|word| word == "all"),
+            stall_timeout: match self.number("cluster.stall_timeout_s") {
+                0 => Duration::ZERO,
+                seconds => Duration::from_secs(u64::max(seconds, 3)),
+            },
             max_lag_s: self
                 .merged
                 .set("durability.max_lag_s")

@@ -344,6 +344,10 @@ fn spawn_member_tasks(tasks: &mut Tasks, node: &DaemonContext) {
             "admission",
             task_with(&node.for_failover, failover::admission::run),
         ),
+        (
+            "sickness",
+            task_with(&node.for_failover, failover::sickness::run),
+        ),
         ("jobs", task_with(&node.for_failover, failover::jobs::run)),
         ("join", task_with(&node.for_join, join::run)),
         ("rows", task_with(for_rows, check::run)),

@@ -65,6 +65,8 @@ pub(super) struct ObservationCache {
     needed: Option<RequiredSettings>,
     committed: Option<CommittedFacts>,
     slow: Option<SlowFacts>,
+    /// The last reading of the catalog, however old, and when to retry after a later one has timed out.
+    fallback: Option<(CatalogFacts, Option<Mono>)>,
 }
 
 /// [`PostgresFacts::activity`] before something was read, and whether the schema was migrated.
@@ -103,6 +105,7 @@ struct SlowFacts {
 }
 
 /// The part of them whose cost grows with the number of tables.
+#[derive(Clone)]
 struct CatalogFacts {
     version: Option<Version>,
     catalog_changes: Option<i64>,
@@ -378,11 +381,18 @@ impl Observer {
                     .filter(|_| slow.fingerprint == fingerprint),
                 ..slow.catalog
             });
-            let catalog = self.catalog_facts(session, known, glance, facts).await?;
+            let catalog = self
+                .catalog_or_fallback(&mut watch.fallback, session, known, (glance, facts))
+                .await?;
             let (audit, backstop_bytes) = read_audit(session, watch.needed.as_ref()).await?;
             let slow = SlowFacts {
                 newest: fingerprint.clone(),
-                fingerprint,
+                // An outdated reading matches no fingerprint.
+                fingerprint: if matches!(watch.fallback, Some((_, Some(_)))) {
+                    String::new()
+                } else {
+                    fingerprint
+                },
                 read_at: now,
                 catalog,
                 audit,
@@ -419,6 +429,35 @@ impl Observer {
             facts.hba_errors.extend(slow.audit.errors.iter().cloned());
         }
         Ok(())
+    }
+
+    /// A member whose catalog is locked, or slow to read, is not down. It keeps its last reading for a while.
+    async fn catalog_or_fallback(
+        &self,
+        fallback: &mut Option<(CatalogFacts, Option<Mono>)>,
+        session: &Session,
+        known: Option<CatalogFacts>,
+        (glance, facts): (ObservationContext, &PostgresFacts),
+    ) -> Result<CatalogFacts, SqlError> {
+        let is_member = facts.local_node.is_some() && !self.pool.is_copying.load(Ordering::Relaxed);
+        fallback.take_if(|_| !is_member);
+        if let Some((last, _)) = fallback
+            .as_ref()
+            .filter(|(_, retry_at)| Some(glance.now) < *retry_at)
+        {
+            return Ok(last.clone());
+        }
+        match (
+            self.catalog_facts(session, known, glance, facts).await,
+            fallback.as_mut(),
+        ) {
+            (Err(SqlError::TimedOut { .. }), Some((last, retry_at))) => {
+                let now = glance.clocks.mono();
+                *retry_at = Some(now.plus(now.since(glance.now) * REREAD_SHARE));
+                Ok(last.clone())
+            }
+            (read, _) => read.inspect(|it| *fallback = is_member.then(|| (it.clone(), None))),
+        }
     }
 
     /// Returns the facts from the last reading, unless a catalog has changed or a sweep is due.

@@ -1,7 +1,7 @@
 //! Tracks load balancers' probes, and overrides their answers during a drain.
 
 use parking_lot::Mutex;
-use pgaa_core::status::StatusReport;
+use pgaa_core::status::{EnforcedFor, StatusReport};
 use pgaa_core::time::Mono;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -23,6 +23,7 @@ pub enum ProbeAnswer {
 #[derive(Debug, Default)]
 pub struct Balancers {
     probed_at: AtomicU64,
+    server_well_at: AtomicU64,
     answer: Mutex<ProbeAnswer>,
 }
 
@@ -38,6 +39,27 @@ impl Balancers {
     pub fn probed_within(&self, time: Duration, now: Mono) -> bool {
         let last = self.probed_at.load(Ordering::Relaxed);
         last > 0 && now.since(Mono(last)) <= time
+    }
+
+    /// The local server has passed a probe.
+    pub fn note_server_well(&self, now: Mono) {
+        self.server_well_at.store(now.0, Ordering::Relaxed);
+    }
+
+    /// The age of the last sign that the node serves: a report of this age, or a probe. So a long step of the loop ends no session.
+    #[must_use]
+    pub fn readiness_age(&self, report_age: Duration, now: Mono) -> Duration {
+        report_age.min(now.since(Mono(self.server_well_at.load(Ordering::Relaxed))))
+    }
+
+    /// The same for the home. Without a lease, only the loop notices that another node has taken over.
+    #[must_use]
+    pub fn home_age(&self, report: &StatusReport, report_age: Duration, now: Mono) -> Duration {
+        if report.home.enforced_for == EnforcedFor::Nobody {
+            report_age
+        } else {
+            self.readiness_age(report_age, now)
+        }
     }
 
     /// Sets the source of later answers.

@@ -163,11 +163,19 @@ fn route_request(request: &Request<Incoming>, view: &ServedView) -> Response<Ful
         "/healthz" => health_response(age),
         "/readyz" => {
             view.site.balancers.note_probe(now);
-            readiness_response(&view.report, age, uri.query())
+            readiness_response(
+                &view.report,
+                view.site.balancers.readiness_age(age, now),
+                uri.query(),
+            )
         }
         path @ ("/home" | "/home/site") => {
             view.site.balancers.note_probe(now);
-            home_response(&view.report, age, path == "/home/site")
+            home_response(
+                &view.report,
+                view.site.balancers.home_age(&view.report, age, now),
+                path == "/home/site",
+            )
         }
         "/status" if view.site.serves_status => match serde_json::to_string(view.report.as_ref()) {
             Ok(json) => typed_response(

@@ -371,6 +371,13 @@ fn load_metrics(text: &mut Scrape, report: &StatusReport) {
         let help = "How far this node is behind the members that answer; it rises while an edge has stopped.";
         text.plain("behind_seconds", help, behind_ms as f64 / 1e3);
     }
+    if let Some(flush_us) = node.flush_us {
+        text.plain(
+            "wal_flush_seconds",
+            "The duration of the last probe's WAL flush; it rises while the disk hangs.",
+            flush_us as f64 / 1e6,
+        );
+    }
     if let Some(age_ms) = node.oldest_transaction_ms {
         text.plain(
             "oldest_transaction_age_seconds",
@@ -421,6 +428,7 @@ mod tests {
         report.clock = fixture::odd_clock().clock;
         report.edges = fixture::odd_clock().edges;
         (report.node.behind_ms, report.node.oldest_transaction_ms) = (Some(0), Some(0));
+        report.node.flush_us = Some(0);
         report.node.wal_disk = Some(DiskFacts {
             total_bytes: 2,
             free_bytes: 1,

@@ -160,15 +160,20 @@ fn probe_status(method: &Method, uri: &Uri, view: &ProbeView) -> StatusCode {
             let Ok(lag_max) = lag_max(uri.query()) else {
                 return StatusCode::BAD_REQUEST;
             };
-            unready_reason(&report, age, lag_max).is_none()
+            unready_reason(&report, view.balancers.readiness_age(age, now), lag_max).is_none()
         }
         path @ ("/home" | "/home/site") => {
             view.balancers.note_probe(now);
-            is_home(&report, age, path == "/home/site")
+            is_home(
+                &report,
+                view.balancers.home_age(&report, age, now),
+                path == "/home/site",
+            )
         }
         "/writable" => {
             view.balancers.note_probe(now);
-            is_writable(&report, age)
+            is_writable(&report, view.balancers.readiness_age(age, now))
+                && (uri.query() != Some("without_home") || report.home.mesh.is_none())
         }
         // Not 404, which means something else here.
         _ => return StatusCode::BAD_REQUEST,

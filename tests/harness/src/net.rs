@@ -173,6 +173,20 @@ impl Network {
         nft(&self.namespace(node), &rules)
     }
 
+    /// Drops a node's packets above this size in both directions, as a wrong MTU does.
+    pub fn limit_packets(&self, node: &str, bytes: u32) -> Result<()> {
+        let chain = |hook: &str, interface: &str| {
+            format!(
+                " chain {hook} {{\n  type filter hook {hook} priority 0;\n  {interface} != \"lo\" meta length > {bytes} drop\n }}\n"
+            )
+        };
+        let chains = chain("input", "iifname") + &chain("output", "oifname");
+        nft(
+            &self.namespace(node),
+            &format!("table inet mtu\ndelete table inet mtu\ntable inet mtu {{\n{chains}}}\n"),
+        )
+    }
+
     /// Undoes every cut.
     pub fn heal(&self) -> Result<()> {
         let mut cuts = self.lock();

@@ -55,8 +55,8 @@ impl Volume {
         .map(drop)
     }
 
-    #[expect(unsafe_code, reason = "no library wraps this request")]
-    fn shut_down(&self) -> Result<()> {
+    /// Fails unless it is mounted, so that no fault reaches the file system around it.
+    fn open(&self) -> Result<File> {
         let root = File::open(&self.0)?;
         let (device, outer) = (
             root.metadata()?.dev(),
@@ -67,6 +67,17 @@ impl Volume {
             "{} is not mounted",
             self.0.display()
         );
+        Ok(root)
+    }
+
+    fn fsfreeze(&self, option: &str) -> Result<()> {
+        self.open()?;
+        call("fsfreeze", &[option, &self.0.to_string_lossy()]).map(drop)
+    }
+
+    #[expect(unsafe_code, reason = "no library wraps this request")]
+    fn shut_down(&self) -> Result<()> {
+        let root = self.open()?;
         // SAFETY: the request reads one number.
         Errno::result(unsafe { libc::ioctl(root.as_raw_fd(), SHUTDOWN.0, &SHUTDOWN.1) })?;
         Ok(())
@@ -107,6 +118,17 @@ impl<'a> Machine<'a> {
                 Volume::replace(node.file("state"))?,
             ],
         })
+    }
+
+    /// Runs `work` while all writes to its disks block.
+    pub fn with_hung_disks(&self, work: impl FnOnce() -> Result<()>) -> Result<()> {
+        let outcome = self
+            .volumes
+            .iter()
+            .try_for_each(|it| it.fsfreeze("--freeze"))
+            .and_then(|()| work());
+        let [data, state] = self.volumes.each_ref().map(|it| it.fsfreeze("--unfreeze"));
+        outcome.and(data).and(state)
     }
 
     /// Starts it after [`cut_power`].

@@ -1,6 +1,8 @@
 //! Applications behind HAProxy while nodes fail: for how long no write succeeds, how many fail, and whether
 //! every commit that was acknowledged is still there. HAProxy and PgBouncer run with the packaged examples.
 
+mod routing;
+
 use crate::{ASSEMBLY_MAX, RECOVERY_MAX, seconds};
 use anyhow::{Context, Result, ensure};
 use pgaa_agent::clock::Clocks;

@@ -6,6 +6,7 @@ use pgaa_core::failover::home_lease::{
     self, Commits, Floor, FloorKeeper, HomeLeaseHost, HomeLeaseView, HomeRequest, LeasePace, Phase,
     Positions, Readiness, Renewal, Reply, ServerLease, Vote, Voter,
 };
+use pgaa_core::failover::sickness::Sickness;
 use pgaa_core::ids::{Lsn, NodeId};
 use pgaa_core::time::{Mono, Wall};
 use rand::RngExt;
@@ -36,6 +37,8 @@ pub struct Machine {
     pub spooled: RefCell<Vec<u64>>,
     /// Its workers run a long statement until then.
     pub busy_until: Cell<u64>,
+    /// Since when its server answers, but can neither flush nor send.
+    pub hung_since: Cell<Option<u64>>,
     pub stored: Cell<Vote>,
     pub floor: Cell<Option<Floor>>,
     /// It never has a server.
@@ -292,6 +295,17 @@ impl HomeLeaseHost for Agent {
         !self.is_witness(self.me()) && self.world.machines.iter().any(|it| it.is_witness)
     }
 
+    /// While messages stall, probes also accuse healthy servers.
+    fn sickness(&self, member: NodeId) -> Option<Sickness> {
+        let world = &self.world;
+        let is_hung = world.machines[number(member)]
+            .hung_since
+            .get()
+            .is_some_and(|since| world.executor.now_ms() > since + 4_000);
+        (is_hung || world.rng.borrow_mut().random_bool(world.stalls.get() * 4.0))
+            .then_some(Sickness::Disk)
+    }
+
     fn readiness(&self) -> Readiness {
         if self.is_witness(self.me()) {
             Readiness::Unable
@@ -437,6 +451,9 @@ impl HomeLeaseHost for Agent {
 
     async fn fence(&self) -> Option<(Lsn, String)> {
         let me = self.machine;
+        while self.world.machines[me].hung_since.get().is_some() {
+            self.world.executor.sleep(100).await;
+        }
         self.world
             .query((me, me), move |_, applied, _| {
                 (Lsn(applied[me]), String::new())

@@ -47,6 +47,7 @@ impl Story {
             flushed: RefCell::new(vec![0; count]),
             spooled: RefCell::new(vec![0; count]),
             busy_until: Cell::default(),
+            hung_since: Cell::default(),
             stored: Cell::default(),
             rate: rng.random_range(990..=1010),
         };
@@ -103,9 +104,10 @@ impl Story {
                 .flat_map(|from| all.clone().map(move |to| (from, to)))
             {
                 self.apply(from, to);
-                let is_up = [from, to]
-                    .iter()
-                    .all(|it| world.machines[*it].server.borrow().is_some());
+                let is_up = [from, to].iter().all(|it| {
+                    world.machines[*it].server.borrow().is_some()
+                        && world.machines[*it].hung_since.get().is_none()
+                });
                 if from != to && is_up && world.is_linked(from, to) && self.random(8) == 0 {
                     let written = world.machines[from].applied.borrow()[from];
                     world.machines[to].spooled.borrow_mut()[from] = written;
@@ -175,7 +177,7 @@ impl Story {
         let (world, count) = (Rc::clone(&self.world), self.acknowledged.len());
         let (any, other) = (self.random(count), self.random(count));
         let victim = self.writer.filter(|_| self.random(2) == 0).unwrap_or(any);
-        let kind = self.random(15);
+        let kind = self.random(16);
         self.note(&format!("fault {kind} of {victim} and {other}"));
         let others = (0..count).filter(|it| *it != victim);
         match kind {
@@ -201,6 +203,9 @@ impl Story {
             }
             9 => others.for_each(|it| self.occupy_workers(it, self.random(12_000) as u64)),
             10 => (0..count).for_each(|it| self.cut_power(it)),
+            11 => world.machines[victim]
+                .hung_since
+                .set(Some(world.executor.now_ms())),
             _ => self.heal(),
         }
     }
@@ -211,6 +216,7 @@ impl Story {
         world.executor.frozen.borrow_mut().clear();
         world.stalls.set(0.0);
         for (number, machine) in world.machines.iter().enumerate() {
+            machine.hung_since.take();
             if !machine.is_witness {
                 machine.server.borrow_mut().get_or_insert_default();
             }
@@ -309,6 +315,32 @@ fn a_failover_waits_for_a_long_replay_in_one_term() -> Result<(), String> {
         );
         story.run(20_000)?;
         assert_eq!(story.writers(), [quickest]);
+        world.executor.kill(|_| true);
+    }
+    Ok(())
+}
+
+/// Its agent goes on saying that it is the home, and able.
+#[test]
+fn a_home_that_answers_but_cannot_flush_is_replaced_if_the_others_are_a_majority()
+-> Result<(), String> {
+    for mut story in (0..60).map(|seed| Story::new(seed, false)) {
+        story.run(10_000)?;
+        let (world, home) = (Rc::clone(&story.world), story.writer.ok_or("no home")?);
+        world.machines[home]
+            .hung_since
+            .set(Some(world.executor.now_ms()));
+        story.run(8_000)?;
+        let writers = story.writers();
+        assert!(
+            writers.len() == 1 && (writers == [home]) == (world.machines.len() == 2),
+            "{:?}",
+            story.trace
+        );
+        story.run(20_000)?;
+        story.heal();
+        story.run(10_000)?;
+        assert_eq!(story.writers(), writers);
         world.executor.kill(|_| true);
     }
     Ok(())

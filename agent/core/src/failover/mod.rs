@@ -4,3 +4,4 @@ pub mod admission;
 pub mod durability;
 pub mod home;
 pub mod home_lease;
+pub mod sickness;

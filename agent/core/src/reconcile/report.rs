@@ -58,6 +58,8 @@ pub struct StatusInputs {
     pub withheld: Option<String>,
     /// See [`LocalReport::oldest_transaction_ms`].
     pub oldest_transaction_ms: Option<u64>,
+    /// See [`LocalReport::flush_us`].
+    pub flush_us: Option<u64>,
     /// Where applications write that write to one node at a time.
     pub home: HomeReport,
     /// How many nodes have a commit before it returns, where more than one should.
@@ -171,6 +173,7 @@ fn local_row(inputs: &Inputs<'_>, around: &StatusInputs) -> LocalReport {
         certificate_expires: around.certificate_expires,
         wal_disk: inputs.observed.wal_disk.known().copied(),
         oldest_transaction_ms: around.oldest_transaction_ms,
+        flush_us: around.flush_us,
     }
 }
 

@@ -20,6 +20,10 @@ pub struct FlowReading {
     pub limiting: Option<(String, u64)>,
     /// How full the queue of notifications is, from 0 to 1.
     pub notification_queue: f64,
+    /// The position in the WAL.
+    pub wal: u64,
+    /// How far each connected subscriber has applied it.
+    pub applied: std::collections::BTreeMap<String, u64>,
 }
 
 impl FlowReading {
@@ -107,7 +111,7 @@ mod tests {
             max_lag_s: 3,
             totals: Some((commits, delay_us)),
             limiting: Some(("s".to_owned(), 1800)),
-            notification_queue: 0.0,
+            ..FlowReading::default()
         };
         let between =
             |before, after| FlowReport::between(&before, &after, |_| Some("b".to_owned()));

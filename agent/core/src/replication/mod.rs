@@ -4,4 +4,5 @@ pub mod flow;
 pub mod relay;
 pub mod slot_identity;
 pub mod stall;
+pub mod stragglers;
 pub mod tables;

@@ -124,7 +124,7 @@ impl<'a> Scope<'a> {
     /// The nodes that it takes out of replication.
     fn unavailable_nodes(&self) -> &[&'a str] {
         let is_vital = || self.setting.is_some_and(|name| VITAL.contains(&name));
-        if self.has_code(&[Code::PeerUnreachable]) {
+        if self.has_code(&[Code::PeerUnreachable, Code::NodeSick]) {
             &self.about
         } else if self.is_critical
             && self.has_code(&OUTAGES)
@@ -148,7 +148,11 @@ impl<'a> Scope<'a> {
                 && within(&other.about, &self.about);
         }
         let is_own = within(&other.at, out);
-        is_own && (other.has_code(&OF_ITSELF) || other.outage_rank() > self.outage_rank())
+        let is_symptom = self.has_code(&[Code::NodeSick])
+            && (other.has_code(&[Code::NoHome])
+                || other.has_code(&[Code::PeerUnreachable]) && within(&other.about, out));
+        is_symptom
+            || is_own && (other.has_code(&OF_ITSELF) || other.outage_rank() > self.outage_rank())
             || other.has_code(&OF_ITS_EDGES) && (is_own || within(&other.about, out))
             || other.has_code(&OF_THE_MESH)
     }
@@ -169,6 +173,7 @@ pub fn fold_findings<'a>(findings: &'a [Finding], me: &str) -> Vec<Cause<'a>> {
     all.sort_by_key(|(_, it)| {
         (
             it.unavailable_nodes().is_empty(),
+            !it.has_code(&[Code::NodeSick]),
             it.outage_rank(),
             !it.has_code(&EDGE_FAULTS),
         )

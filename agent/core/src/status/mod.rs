@@ -179,6 +179,9 @@ pub struct LocalReport {
     /// The age of the oldest open transaction of an application; 0 if there is none.
     #[serde(default)]
     pub oldest_transaction_ms: Option<u64>,
+    /// The duration of the last probe's WAL flush, or of the one that is still waiting.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub flush_us: Option<u64>,
 }
 
 /// The nodes for applications that write to one node at a time, as far as this node can tell.

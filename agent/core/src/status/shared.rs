@@ -59,7 +59,11 @@ pub fn additional_findings<'a>(
                 .known()
                 .is_some_and(|code| MESH_WIDE.contains(&code));
             let is_same = |other: &Finding| {
-                other.code == finding.code && (is_mesh_wide || other.text == finding.text)
+                // Each node has measured another time.
+                let is_same_sickness = finding.code.known() == Some(FindingCode::NodeSick)
+                    && other.subject == finding.subject;
+                other.code == finding.code
+                    && (is_mesh_wide || is_same_sickness || other.text == finding.text)
             };
             if own.iter().any(is_same) {
                 continue;

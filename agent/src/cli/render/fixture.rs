@@ -176,6 +176,7 @@ pub fn mesh() -> StatusReport {
             certificate_expires: Some(Wall(NOW.0 + 89 * 86_400_000)),
             wal_disk: None,
             oldest_transaction_ms: None,
+            flush_us: None,
             drifts: vec![SettingDrift {
                 name: "max_worker_processes".into(),
                 value: "8".into(),
@@ -278,6 +279,7 @@ fn local() -> LocalReport {
         certificate_expires: None,
         wal_disk: None,
         oldest_transaction_ms: None,
+        flush_us: None,
     }
 }
 

@@ -66,6 +66,14 @@ pub(super) const KEYS: &[ConfigKey] = &[
          max_worker_processes. A change needs `pgaa-agent cluster restart`.",
     ),
     define_key(
+        "cluster.stall_timeout_s",
+        KeyKind::Integer { min: 0, max: 3_600 },
+        Default::Integer(3),
+        "3",
+        "How long a server's disk, link or WAL senders may stall before it counts as sick, in seconds, and at least 3. A sick home \
+         is replaced. 0 turns the probes off.",
+    ),
+    define_key(
         "cluster.replace_after_s",
         KeyKind::Integer {
             min: 0,
@@ -438,7 +446,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         Default::Unset("3, but 0 in a mesh that version 0.2 or earlier created"),
         "3",
         "The replication lag that a node tries not to exceed, in seconds. It delays its commits while a member \
-         applies them too slowly. 0 turns the delays off.",
+         applies them too slowly. Unless you set it, a minority that is much slower falls behind instead. 0 turns the delays off.",
     ),
     define_key(
         "durability.strict",

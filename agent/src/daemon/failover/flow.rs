@@ -3,7 +3,11 @@
 use super::durability::subscribers_of;
 use crate::daemon::state::context::FailoverContext;
 use crate::daemon::state::periodic::Job;
+use pgaa_core::failover::durability::{Subscribers, reaches_other_site};
+use pgaa_core::quorum::is_majority;
 use pgaa_core::replication::flow::{FlowReading, FlowReport};
+use pgaa_core::replication::stragglers::{Stragglers, straggler_finding};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,10 +16,14 @@ const JOB: Job = Job::polling("controlling the flow of writes", Duration::from_s
 /// Runs until the agent stops.
 pub async fn run(node: Arc<FailoverContext>) {
     let (mut runner, mut before) = (JOB.runner(&node), FlowReading::default());
+    let mut stragglers = Stragglers::default();
     loop {
         runner.await_due().await;
         let subscribers = subscribers_of(&node);
-        let names: Vec<&str> = subscribers.values().map(|it| it.name.as_str()).collect();
+        let (exempt, names): (Vec<&str>, Vec<&str>) = subscribers
+            .values()
+            .map(|it| it.name.as_str())
+            .partition(|it| stragglers.contains(it));
         let read = node
             .postgres
             .replication
@@ -29,8 +37,29 @@ pub async fn run(node: Arc<FailoverContext>) {
         };
         node.failover.set_flow(
             FlowReport::between(&before, &after, name_of),
-            after.queue_finding(),
+            exempt
+                .into_iter()
+                .filter_map(name_of)
+                .map(|name| straggler_finding(&name))
+                .chain(after.queue_finding())
+                .collect(),
         );
+        if node.settings.max_lag_s.is_none() {
+            stragglers.note_reading(&before, &after, |names| suffice(&node, &subscribers, names));
+        }
         before = after;
     }
+}
+
+/// Are these subscriptions and this node a majority of the servers, and enough for the copies?
+fn suffice(node: &FailoverContext, all: &Subscribers, names: &BTreeSet<&str>) -> bool {
+    let members: BTreeSet<_> = all
+        .iter()
+        .filter(|(_, it)| names.contains(it.name.as_str()))
+        .map(|(member, _)| *member)
+        .collect();
+    let policy = node.settings.policy.durability;
+    is_majority(members.len() + 1, all.len() + 1)
+        && members.len() >= policy.other_copies()
+        && (policy.sites < 2 || reaches_other_site(all, &members))
 }

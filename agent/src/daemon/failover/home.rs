@@ -1,14 +1,17 @@
 //! Derives the home of the mesh and of this node's site from the members' records. The core decides.
 
 use super::pings;
+use super::sickness::sickness_of;
 use crate::daemon::state::context::FailoverContext;
 use crate::events::EventKind;
 use pgaa_core::cluster::record::{HomeAnnouncement, NodeRecord};
 use pgaa_core::cluster::state::NodeState;
-use pgaa_core::failover::home::{HomeCandidate, HomeVacancy, Writable, decide_home};
+use pgaa_core::failover::home::{HomeCandidate, HomePace, HomeVacancy, Writable, decide_home};
 use pgaa_core::failover::home_lease::Readiness;
+use pgaa_core::failover::sickness::Sickness;
 use pgaa_core::ids::NodeId;
 use pgaa_core::plan::{Inputs, clock, state_of};
+use pgaa_core::replication::stragglers::is_left_behind;
 use pgaa_core::status::{EnforcedFor, HomeReport};
 
 /// The state between two iterations of the loop.
@@ -62,6 +65,10 @@ impl HomeElection {
                 reachable,
                 writable: match (id == inputs.me, reachable) {
                     (true, _) => own_writability(inputs, able),
+                    // Its agent may be unable to say so.
+                    (false, true) if sickness_of(node, id) == Some(Sickness::Disk) => {
+                        Writable::Silent
+                    }
                     (false, true) => record.map_or(Writable::Silent, writability_of),
                     (false, false) => Writable::Silent,
                 },
@@ -145,7 +152,26 @@ pub fn unready_reason(node: &FailoverContext) -> Option<String> {
         Some(format!("durability.strict: {}", blocked.in_words()))
     };
     let closed = || admits_nobody(node).then(|| "PostgreSQL accepts no new connections".to_owned());
-    draining.or_else(blocked).or_else(closed)
+    // Only the lease takes applications away from its holder: they have nowhere else to go.
+    let is_holder = node.home_lease.view().0.home == Some(node.id());
+    let answering = node
+        .failover
+        .answers
+        .recent(node.clocks.mono(), HomePace::SLOW.answer_age_max);
+    let sick = match sickness_of(node, node.id()) {
+        _ if is_holder => None,
+        Some(Sickness::Disk) => Some("its disk completes no write"),
+        Some(Sickness::SlowDisk) => Some("its disk is far slower than the others"),
+        _ => (node
+            .cluster
+            .with_roster(|roster| is_left_behind(roster, node.id(), &answering))
+            == Some(true))
+        .then_some("it can't keep up with the others"),
+    };
+    draining
+        .or_else(blocked)
+        .or_else(closed)
+        .or(sick.map(str::to_owned))
 }
 
 fn admits_nobody(node: &FailoverContext) -> bool {

@@ -8,4 +8,5 @@ pub mod home;
 pub mod jobs;
 pub mod lease;
 pub mod pings;
+pub mod sickness;
 pub mod silence;

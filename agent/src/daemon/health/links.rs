@@ -88,6 +88,16 @@ fn probe_targets(roster: &Roster, facts: &PostgresFacts) -> Vec<Target> {
 }
 
 async fn probe_link(node: &HealthContext, target: &Target) -> Option<Link> {
+    // Its kernel would still accept the connection.
+    let sickness = node
+        .for_failover
+        .failover
+        .health
+        .lock()
+        .sickness(target.node, node.clocks.mono());
+    if sickness.is_some_and(|(it, _)| it.is_stall()) {
+        return Some(Link::Broken);
+    }
     let round_trip_us = {
         let status = node.status();
         let mut rows = status.clock.rows.iter();

@@ -72,10 +72,21 @@ pub fn status_inputs(node: &DaemonContext, now: Now, since: Wall) -> StatusInput
         conflicts: node.for_conflicts.conflicts.report().clone(),
         withheld: home::unready_reason(&node.for_failover),
         oldest_transaction_ms: *node.for_health.health.oldest_transaction_ms.lock(),
+        flush_us: flush_us(node),
         home: HomeReport::default(),
         durability: node.for_failover.failover.durability().clone(),
         flow: node.for_failover.failover.flow().0.clone(),
     }
+}
+
+fn flush_us(node: &DaemonContext) -> Option<u64> {
+    let time = node
+        .for_failover
+        .failover
+        .health
+        .lock()
+        .flush_time(node.id(), node.clocks.mono())?;
+    time.as_micros().try_into().ok()
 }
 
 /// The condition that a new machine waits for before any votes count, with a headline.
@@ -180,6 +191,9 @@ fn collect_findings(node: &DaemonContext) -> Vec<Finding> {
     findings.extend(unproven_backups_finding(node));
     findings.extend(node.for_failover.failover.refusal().map(|it| it.finding()));
     findings.extend(node.for_failover.failover.flow().1.clone());
+    findings.extend(crate::daemon::failover::sickness::sickness_findings(
+        &node.for_failover,
+    ));
     findings.extend(lease::lease_findings(&node.for_failover));
     findings.extend(node.for_backup.backups.findings());
     findings.extend(unread_conflicts(node));

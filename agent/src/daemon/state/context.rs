@@ -108,7 +108,7 @@ context!(
 );
 
 context!(
-    HealthContext { health: HealthState, for_conflicts: ConflictsContext }
+    HealthContext { health: HealthState, for_conflicts: ConflictsContext, for_failover: FailoverContext }
     HealthHandles { checkup: Checkup, replication: Replication }
 );
 

@@ -4,14 +4,16 @@ use super::last_answers::LastAnswers;
 use crate::telemetry::Balancers;
 use pgaa_core::failover::admission::ConnectionRefusal;
 use pgaa_core::failover::durability::DurabilityReport;
+use pgaa_core::failover::sickness::ServerHealth;
 use pgaa_core::finding::Finding;
 use pgaa_core::replication::flow::FlowReport;
 use std::sync::Arc;
 use tokio::sync::watch;
 use tokio::sync::watch::Ref;
 
-#[derive(Default)]
 pub struct FailoverState {
+    /// The results of the probes of all servers.
+    pub health: parking_lot::Mutex<ServerHealth>,
     /// The load balancers' probes, and the answer that they get.
     pub balancers: Arc<Balancers>,
     /// The members that answer right now.
@@ -19,12 +21,25 @@ pub struct FailoverState {
     /// Held while applications are moved to other nodes.
     drain: tokio::sync::Mutex<()>,
     durability: watch::Sender<Option<DurabilityReport>>,
-    flow: watch::Sender<(FlowReport, Option<Finding>)>,
+    flow: watch::Sender<(FlowReport, Vec<Finding>)>,
     refusal: watch::Sender<Option<ConnectionRefusal>>,
     draining: watch::Sender<Option<&'static str>>,
 }
 
 impl FailoverState {
+    pub fn new(health: ServerHealth) -> FailoverState {
+        FailoverState {
+            health: health.into(),
+            balancers: Arc::default(),
+            answers: LastAnswers::default(),
+            drain: tokio::sync::Mutex::default(),
+            durability: watch::Sender::default(),
+            flow: watch::Sender::default(),
+            refusal: watch::Sender::default(),
+            draining: watch::Sender::default(),
+        }
+    }
+
     pub async fn lock_drain(&self) -> tokio::sync::MutexGuard<'_, ()> {
         self.drain.lock().await
     }
@@ -41,13 +56,13 @@ impl FailoverState {
         self.durability.send_replace(durability)
     }
 
-    /// The delay of commits, and what is wrong with the queue of notifications.
-    pub fn flow(&self) -> Ref<'_, (FlowReport, Option<Finding>)> {
+    /// The delay of commits, and the findings of flow control.
+    pub fn flow(&self) -> Ref<'_, (FlowReport, Vec<Finding>)> {
         self.flow.borrow()
     }
 
-    pub fn set_flow(&self, report: FlowReport, queue: Option<Finding>) {
-        self.flow.send_replace((report, queue));
+    pub fn set_flow(&self, report: FlowReport, findings: Vec<Finding>) {
+        self.flow.send_replace((report, findings));
     }
 
     /// Why the running server admits no applications.

@@ -9,6 +9,7 @@ use super::context::{
     BackupContext, ClockContext, ClusterContext, ConfigContext, ConflictsContext, DaemonContext,
     FailoverContext, HealthContext, JoinContext, RowsContext, SchemaContext,
 };
+use super::failover::FailoverState;
 use super::formation::Formation;
 use super::home_lease::HomeLeaseState;
 use super::join_lease::JoinLease;
@@ -29,6 +30,7 @@ use crate::peer::{PairingClient, Peers};
 use crate::postgres::Postgres;
 use crate::trust::keyring::Keyring;
 use crate::trust::{Authority, Credentials, Identity, Tokens};
+use pgaa_core::failover::sickness::ServerHealth;
 use pgaa_core::founding::Founding;
 use rand::RngExt;
 use std::sync::Arc;
@@ -70,7 +72,10 @@ impl DaemonContext {
         let for_failover = Arc::new(FailoverContext {
             agent: Arc::clone(&agent),
             postgres: (&postgres).into(),
-            failover: Arc::default(),
+            failover: Arc::new(FailoverState::new(ServerHealth::new(
+                agent.id(),
+                agent.settings.stall_timeout,
+            ))),
             home_lease: Arc::new(HomeLeaseState::open(directory, agent.id(), clocks.mono())?),
         });
         Ok(DaemonContext {
@@ -83,7 +88,7 @@ impl DaemonContext {
                 for_cluster: Arc::clone(&for_cluster),
                 for_failover: Arc::clone(&for_failover),
             }),
-            for_failover,
+            for_failover: Arc::clone(&for_failover),
             for_backup: Arc::new(BackupContext {
                 agent: Arc::clone(&agent),
                 postgres: (&postgres).into(),
@@ -93,6 +98,7 @@ impl DaemonContext {
                 agent: Arc::clone(&agent),
                 postgres: (&postgres).into(),
                 health: Arc::default(),
+                for_failover,
                 for_conflicts: Arc::clone(&for_conflicts),
             }),
             for_conflicts,

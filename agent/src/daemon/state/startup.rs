@@ -175,6 +175,7 @@ pub(super) fn first_report(
         conflicts: ConflictsReport::default(),
         withheld: None,
         oldest_transaction_ms: None,
+        flush_us: None,
         home: HomeReport::default(),
         durability: None,
         flow: pgaa_core::replication::flow::FlowReport::default(),

@@ -71,13 +71,17 @@ pub(in crate::postgres) async fn list_key_sequences(
         feeding.given = states.get(&feeding.sequence_oid).copied().unwrap_or(0);
     }
     if migrated {
-        mark_stepped(session, &mut found).await?;
+        mark_stepped(session, &mut found, &states).await?;
     }
     Ok(found)
 }
 
 /// A stepped sequence is as safe as a range while it gives this node's values.
-async fn mark_stepped(session: &Session, found: &mut [KeySequence]) -> Result<(), SqlError> {
+async fn mark_stepped(
+    session: &Session,
+    found: &mut [KeySequence],
+    states: &BTreeMap<u32, i64>,
+) -> Result<(), SqlError> {
     let sql = sql!("sequences_stepped");
     let mut stepped: BTreeMap<u32, (i64, Option<i64>)> = BTreeMap::new();
     for row in &session.rows(&sql, &[]).await? {
@@ -90,8 +94,9 @@ async fn mark_stepped(session: &Session, found: &mut [KeySequence]) -> Result<()
     for feeding in found {
         if let Some((step, own)) = stepped.get(&feeding.sequence_oid) {
             // The ordinal is unknown for a moment after the migration.
-            feeding.ranged =
-                own.is_none_or(|own| feeding.given.checked_rem_euclid(*step) == Some(own));
+            feeding.ranged = own
+                .zip(states.get(&feeding.sequence_oid))
+                .is_none_or(|(own, given)| given.checked_rem_euclid(*step) == Some(own));
         }
     }
     Ok(())

@@ -1,5 +1,7 @@
 //! The lease of the home and the sequences that follow it, on the local server and on the home's.
 
+mod probe;
+
 use super::client::error::SqlError;
 use super::client::purpose::Purpose;
 use super::client::session::{APPLICATION_NAME, column, scalar, sql};

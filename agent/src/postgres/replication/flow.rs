@@ -23,6 +23,8 @@ impl Replication {
         let limiting: Option<String> = column(sql.name, &row, "limiting")?;
         Ok(FlowReading {
             max_lag_s: column::<i32>(sql.name, &row, "seconds")?.unsigned_abs(),
+            wal: count("wal")?.unwrap_or_default(),
+            applied: column::<tokio_postgres::types::Json<_>>(sql.name, &row, "applied")?.0,
             totals: count("commits")?.zip(count("delay")?),
             limiting: limiting.zip(count("lag")?),
             notification_queue: column(sql.name, &row, "notification_queue")?,

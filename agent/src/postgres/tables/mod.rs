@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The facts about tables from the slow part of an observation.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(in crate::postgres) struct Structure {
     pub(in crate::postgres) tables: Arc<[TableFacts]>,
     pub(in crate::postgres) unreplicated: Vec<Unreplicated>,

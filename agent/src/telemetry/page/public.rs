@@ -85,6 +85,8 @@ fn generic_summary(code: FindingCode) -> Option<&'static str> {
         | Code::LoginsRejected
         | Code::CopiesMissing
         | Code::DiskFull
+        | Code::MemberLeftBehind
+        | Code::NodeSick
         | Code::PagesDamaged
         | Code::EdgeDown
         | Code::EdgeMissing

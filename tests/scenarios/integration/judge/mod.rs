@@ -15,6 +15,7 @@ mod one_writer;
 mod power;
 mod reads;
 mod records;
+mod sickness;
 mod tables;
 mod trial;
 mod workload;

@@ -316,6 +316,7 @@ fn settings(directory: &Path, port: u16) -> Result<Settings> {
         },
         notifies: None,
         max_lag_s: None,
+        stall_timeout: Duration::ZERO,
         trust_table_owners: false,
         rotate_keys: None,
         backup: Default::default(),

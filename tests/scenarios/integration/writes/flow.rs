@@ -37,6 +37,44 @@ fn rows(node: &Node) -> Result<i64> {
     Ok(node.sql("select count(*) from event")?.parse()?)
 }
 
+/// With an explicit limit, even a minority delays commits.
+fn set_limit(cluster: &Cluster, node: &Node) -> Result<()> {
+    node.order(&["config", "set", "durability.max_lag_s=3"])?;
+    cluster.await_assembly(crate::ASSEMBLY_MAX).map(drop)
+}
+
+#[test]
+fn by_default_a_slow_minority_falls_behind_and_leaves_the_load_balancer() -> Result<()> {
+    play_with(SCHEMA, |cluster, all @ [a, _, c]| {
+        c.sql_here(SLOW_TRIGGER)?;
+        let mut load = Load::default();
+        load.repeat(
+            a,
+            ("insert", "insert into event default values;"),
+            Rate::PerSecond(150),
+        )?;
+        cluster.eventually(seconds(60), "it is left behind", |_| {
+            ensure!(
+                c.status()?.node.withheld.is_some()
+                    && a.status()?.flow.delay_us == 0
+                    && rows(a)? > rows(c)? + 600
+            );
+            a.tells("member_left_behind", "c applies")
+        })?;
+        load.stop()?;
+        cluster.eventually(seconds(120), "it is back", |_| {
+            ensure!(c.status()?.node.withheld.is_none());
+            Ok(())
+        })?;
+        await_answer(
+            cluster,
+            &all,
+            "select count(*) from event",
+            &rows(a)?.to_string(),
+        )
+    })
+}
+
 #[test]
 fn a_slow_member_delays_commits_and_a_stuck_one_does_not() -> Result<()> {
     play_with(SCHEMA, |cluster, all @ [a, _, c]| {
@@ -44,6 +82,7 @@ fn a_slow_member_delays_commits_and_a_stuck_one_does_not() -> Result<()> {
         await_flow(cluster, a, "a new mesh has flow control", |it| {
             it.max_lag_s == 3
         })?;
+        set_limit(cluster, a)?;
         let mut load = Load::default();
         load.repeat(
             a,
@@ -97,6 +136,7 @@ fn a_slow_member_delays_commits_and_a_stuck_one_does_not() -> Result<()> {
 
 /// Each transaction of `cause` takes c about a fifth of a second.
 fn only_the_cause_is_delayed(cluster: &Cluster, [a, _, c]: [&Node; 3], cause: &str) -> Result<()> {
+    set_limit(cluster, a)?;
     let mut load = Load::default();
     load.repeat(a, ("cause", cause), Rate::PerSecond(20))?;
     load.repeat(

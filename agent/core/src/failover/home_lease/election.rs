@@ -31,16 +31,26 @@ impl Answers {
         let reachable = voters
             .iter()
             .filter(|voter| **voter == host.me() || host.is_reachable(**voter));
-        let replies = join_all(reachable.map(|voter| async move {
-            if *voter == host.me() {
-                (
-                    *voter,
-                    Reply::Answered(answer_request(host, *voter, request).await),
-                )
-            } else {
-                (*voter, host.request(*voter, request).await)
-            }
-        }));
+        // A slow node still has its last commits and sequence values to contribute.
+        let is_well = |voter: &&NodeId| {
+            **voter == host.me()
+                || host
+                    .sickness(**voter)
+                    .is_none_or(|it| request == HomeRequest::Fence && !it.is_stall())
+        };
+        let needs_all = !is_majority(reachable.clone().filter(is_well).count(), voters.len());
+        let replies = join_all(reachable.filter(|it| needs_all || is_well(it)).map(
+            |voter| async move {
+                if *voter == host.me() {
+                    (
+                        *voter,
+                        Reply::Answered(answer_request(host, *voter, request).await),
+                    )
+                } else {
+                    (*voter, host.request(*voter, request).await)
+                }
+            },
+        ));
         let (mut of, mut other_mode) = (BTreeMap::new(), None);
         for (voter, reply) in replies.await {
             match reply {

@@ -1,6 +1,7 @@
 //! The protocol's interface to its node, and its messages.
 
 use super::{Floor, LeasePace, Vote, Voter};
+use crate::failover::sickness::Sickness;
 use crate::ids::{Lsn, NodeId};
 use crate::time::{Mono, Wall};
 use std::collections::BTreeMap;
@@ -173,6 +174,8 @@ pub trait HomeLeaseHost {
     fn keeps_floor(&self) -> bool;
     /// Is it worth asking this member? Waiting for a dead one would delay the election.
     fn is_reachable(&self, member: NodeId) -> bool;
+    /// What is wrong with another member, whatever it says of itself.
+    fn sickness(&self, member: NodeId) -> Option<Sickness>;
     /// See [`Readiness`].
     fn readiness(&self) -> Readiness;
     /// Reads or changes the voter. A changed vote or floor is on disk when this returns; if that fails, nothing changes.

@@ -4,6 +4,7 @@ use super::election::{Answers, catch_up, positions_of, stand_for_election};
 use super::host::{HomeLeaseHost, HomeRequest, Obstacle, Phase, Readiness, ServerLease};
 use super::voter::Vote;
 use super::{PHASE_MAX, floor};
+use crate::failover::sickness::Sickness;
 use crate::ids::NodeId;
 use crate::time::Mono;
 use std::time::Duration;
@@ -60,6 +61,7 @@ async fn run_step(host: &impl HomeLeaseHost, memory: &mut KeeperState) -> bool {
     if !is_own && !is_free {
         memory.named = vote.home;
     }
+    depose_if_sick(host, vote).await;
     let lease = host.describe(memory.named).await;
     if let Some(lease) =
         lease.filter(|it| is_own && it.term == vote.term && it.phase != Phase::Closed)
@@ -92,6 +94,33 @@ async fn run_step(host: &impl HomeLeaseHost, memory: &mut KeeperState) -> bool {
     report_obstacle(host, outcome);
     // Without a majority nothing happens soon.
     outcome.is_some_and(|outcome| outcome.is_err())
+}
+
+/// Lets the lease of a sick home expire, if the others can elect a successor without it. That of a silent one expires anyway.
+async fn depose_if_sick(host: &impl HomeLeaseHost, vote: Vote) {
+    let is_sick = |home: &NodeId| {
+        *home != host.me()
+            && host
+                .sickness(*home)
+                .is_some_and(|it| it != Sickness::Silent)
+    };
+    let Some(home) = vote.home.filter(is_sick) else {
+        return;
+    };
+    let mut polled = Answers::gather_answers(host, HomeRequest::Poll).await;
+    polled.of.remove(&home);
+    if polled
+        .require_majority(|answer| answer.positions.is_some())
+        .is_ok()
+        && !polled.floor().is_some_and(|floor| floor.is_alone())
+        && !polled.candidates().is_empty()
+    {
+        host.voter(|voter| {
+            if voter.vote() == vote {
+                voter.deposes_until = host.now().plus(host.pace().length * 2);
+            }
+        });
+    }
 }
 
 fn report_obstacle(host: &impl HomeLeaseHost, outcome: Option<Result<(), Obstacle>>) {

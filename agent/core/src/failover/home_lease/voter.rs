@@ -34,6 +34,8 @@ pub struct Voter {
     pub(super) summons: Option<Vote>,
     /// The operator's choice of the next home.
     pub(super) successor: Option<NodeId>,
+    /// Until then it neither renews the lease of its sick home, nor elects it again.
+    pub(super) deposes_until: Mono,
 }
 
 /// Clocks of two machines run at slightly different rates.
@@ -56,6 +58,7 @@ impl Voter {
             is_own_closed: false,
             summons: None,
             successor: None,
+            deposes_until: Mono::default(),
         }
     }
 
@@ -79,6 +82,10 @@ impl Voter {
         now >= self.bound_until.max(self.patient_until)
     }
 
+    fn deposes(&self, node: NodeId, now: Mono) -> bool {
+        self.vote.home == Some(node) && now < self.deposes_until
+    }
+
     pub(super) fn wait_until(&mut self, until: Mono) {
         self.patient_until = until;
     }
@@ -96,6 +103,7 @@ impl Voter {
             self.vote = vote;
             self.patient_until = now.plus(time_limit);
             self.is_own_closed = false;
+            self.deposes_until = Mono::default();
         }
         vote == self.vote
     }
@@ -159,7 +167,8 @@ pub async fn answer_request(
             };
             let cast = |voter: &mut Voter| {
                 voter.release(released.unwrap_or_default());
-                voter.cast_vote(vote, false, host.now(), host.pace().length)
+                !voter.deposes(from, host.now())
+                    && voter.cast_vote(vote, false, host.now(), host.pace().length)
             };
             answer.granted = !is_serving
                 && host.voter(cast) == Some(true)
@@ -206,7 +215,9 @@ pub async fn renew_grant(host: &impl HomeLeaseHost, vote: Vote) {
     };
     let mut known = None;
     loop {
-        let renewal = if close_own(host, vote).await {
+        let deposes = host.voter(|voter| voter.deposes(home, host.now())) == Some(true)
+            && host.sickness(home).is_some();
+        let renewal = if !deposes && close_own(host, vote).await {
             host.renew(home, vote.term, pace.length).await
         } else {
             None

@@ -36,6 +36,7 @@ fn status(world: &World) -> StatusReport {
         conflicts: ConflictsReport::default(),
         withheld: None,
         oldest_transaction_ms: None,
+        flush_us: None,
         home: Default::default(),
         durability: None,
         flow: crate::replication::flow::FlowReport::default(),

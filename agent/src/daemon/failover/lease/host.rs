@@ -1,7 +1,7 @@
 //! This node as the protocol in `pgaa_core::failover::home_lease` sees it. Makes no choices.
 
 use crate::config::{NetworkProfile, WriteMode};
-use crate::daemon::failover::{home::is_disk_full, pings};
+use crate::daemon::failover::{home::is_disk_full, pings, sickness::sickness_of};
 use crate::daemon::local::providers;
 use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::context::FailoverContext;
@@ -15,6 +15,7 @@ use pgaa_core::failover::home_lease::{
     HomeLeaseHost, HomeLeaseView, HomeRequest, LeasePace, Phase, Positions, Readiness, Renewal,
     Reply, ServerLease, Succession, Voter,
 };
+use pgaa_core::failover::sickness::Sickness;
 use pgaa_core::ids::{Lsn, NodeId, pglogical_node_name};
 use pgaa_core::time::{Mono, Wall};
 use std::collections::BTreeMap;
@@ -139,7 +140,13 @@ impl HomeLeaseHost for LeaseHost<'_> {
     fn voters(&self) -> Vec<NodeId> {
         let ordered = |roster: &Roster| {
             let mut voters: Vec<NodeId> = membership_voters(roster).into_iter().collect();
-            voters.sort_by_key(|voter| roster.records.get(voter).and_then(|record| record.ordinal));
+            let (health, now) = (self.node.failover.health.lock(), self.now());
+            voters.sort_by_key(|voter| {
+                (
+                    health.was_sick(*voter, now),
+                    roster.records.get(voter).and_then(|record| record.ordinal),
+                )
+            });
             voters
         };
         self.node.cluster.with_roster(ordered).unwrap_or_default()
@@ -172,11 +179,16 @@ impl HomeLeaseHost for LeaseHost<'_> {
             || self.node.home_lease.has_other_mode(member)
     }
 
+    fn sickness(&self, member: NodeId) -> Option<Sickness> {
+        sickness_of(self.node, member)
+    }
+
     fn readiness(&self) -> Readiness {
-        if self.node.failover.draining().is_some() {
-            Readiness::Retiring
-        } else {
-            self.node.home_lease.readiness()
+        match self.sickness(self.me()) {
+            _ if self.node.failover.draining().is_some() => Readiness::Retiring,
+            Some(Sickness::SlowDisk) => Readiness::Retiring,
+            Some(Sickness::Disk) => Readiness::Unable,
+            _ => self.node.home_lease.readiness(),
         }
     }
 

@@ -19,6 +19,7 @@ use anyhow::{Context, bail, ensure};
 use host::OTHER_MODE;
 use log::{debug, warn};
 use pgaa_core::failover::home_lease::{self, HomeLeaseHost, HomeRequest, HomeResponse};
+use pgaa_core::failover::sickness::Sickness;
 use pgaa_core::ids::NodeId;
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -220,6 +221,23 @@ pub async fn move_to(node: &FailoverContext, wanted: &str) -> anyhow::Result<Act
         .roster()
         .context("this node is in no cluster")?;
     let target = membership::find_member(&roster, wanted)?;
+    // A stalled home can't hand over. The others are about to replace it, and its successor can.
+    let is_stalled =
+        |home| super::sickness::sickness_of(node, home).is_some_and(Sickness::is_stall);
+    if node
+        .home_lease
+        .watch_vote()
+        .borrow()
+        .home
+        .is_some_and(is_stalled)
+    {
+        let mut view = node.home_lease.watch_view();
+        let _ = timeout(
+            MOVE_MAX,
+            view.wait_for(|(it, _)| it.home.is_some_and(|home| !is_stalled(home))),
+        )
+        .await;
+    }
     let home = node.home_lease.view().0.home;
     let home = home.context("this node knows of no home now: see pgaa-agent status")?;
     let name = roster.name_of(target);

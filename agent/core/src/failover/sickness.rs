@@ -1,0 +1,370 @@
+//! Tells a sick server from a busy one, by the probes that this node sends to the members' servers and to its own: see
+//! `docs/design/sick-nodes.md`.
+
+use crate::finding::{Finding, FindingCode, Health, Subject};
+use crate::ids::NodeId;
+use crate::time::Mono;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// A healthy server completes its probes at shorter intervals.
+const GAP_MAX: Duration = Duration::from_millis(2500);
+
+/// A flush is slow if it takes this long, and so many times as long as on a healthy server.
+const SLOW_FLUSH: Duration = Duration::from_millis(100);
+const SLOW_FACTOR: u32 = 10;
+
+/// A server that writes more WAL is busy, whatever its flushes take.
+const BUSY_BYTES_PER_MS: u64 = 1000;
+
+/// How long a disk may be slow. Other nodes wait longer, so that a home can hand over by itself.
+const SLOW_OWN_MAX: Duration = Duration::from_secs(30);
+const SLOW_OTHER_MAX: Duration = Duration::from_secs(40);
+
+/// How long a sickness counts against a candidate, and a home's doubles the limits for its successors.
+const REMEMBERED: Duration = Duration::from_secs(600);
+
+/// The first three are the steps of a probe, in their order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Sickness {
+    /// The server doesn't answer.
+    Silent,
+    /// Only small packets pass.
+    Link,
+    /// It completes no flush.
+    Disk,
+    /// Its commits wait for copies, and its WAL senders stand still.
+    Senders,
+    /// Its flushes are far slower than those of other servers.
+    SlowDisk,
+    /// Load balancers can't find it, because its agent is down.
+    NoAgent,
+}
+
+impl Sickness {
+    /// Is it useless to wait for its stream?
+    #[must_use]
+    pub fn is_stall(self) -> bool {
+        self <= Sickness::Senders
+    }
+}
+
+/// The result of a probe.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Sample {
+    /// The duration of its flush, as the server has measured it.
+    pub flush: Duration,
+    /// The server's position in its WAL.
+    pub wal: u64,
+    /// Changes when any of its senders advances.
+    pub sent: u64,
+    /// Do commits wait for copies, while no sender waits for a lock?
+    pub awaits_copies: bool,
+    /// Does this node's receiver get nothing from it, although it has room?
+    pub is_stream_silent: bool,
+}
+
+#[derive(Debug, Default)]
+struct Probes {
+    /// The furthest step since the last completed probe, and when the first has begun.
+    pending: Option<(Sickness, Mono)>,
+    last: Option<(Sample, Mono)>,
+    /// Since when probes have completed without a gap.
+    steady_since: Mono,
+    senders_still_since: Option<Mono>,
+    /// Rises while flushes are slow, and falls while they aren't.
+    slow_for: Duration,
+    sick_at: Option<Mono>,
+}
+
+/// One node's view of all servers.
+#[derive(Debug)]
+pub struct ServerHealth {
+    me: NodeId,
+    stall_max: Duration,
+    servers: BTreeMap<NodeId, Probes>,
+    home: Option<NodeId>,
+    /// When homes were lost that had been sick.
+    moves: Vec<Mono>,
+}
+
+impl ServerHealth {
+    /// `stall_max` is `cluster.stall_timeout_s`.
+    #[must_use]
+    pub fn new(me: NodeId, stall_max: Duration) -> ServerHealth {
+        ServerHealth {
+            me,
+            stall_max,
+            servers: BTreeMap::new(),
+            home: None,
+            moves: Vec::new(),
+        }
+    }
+
+    /// A probe begins a step.
+    pub fn note_step(&mut self, node: NodeId, step: Sickness, now: Mono) {
+        let (furthest, _) = self
+            .servers
+            .entry(node)
+            .or_default()
+            .pending
+            .get_or_insert((step, now));
+        *furthest = step.max(*furthest);
+    }
+
+    /// A probe has ended with an error. A server that is down, or out of connections, isn't sick.
+    pub fn note_error(&mut self, node: NodeId) {
+        if let Some(probes) = self.servers.get_mut(&node) {
+            *probes = Probes {
+                sick_at: probes.sick_at,
+                ..Probes::default()
+            };
+        }
+    }
+
+    /// A probe has completed.
+    pub fn note_sample(&mut self, node: NodeId, sample: Sample, now: Mono) {
+        let usual = self
+            .references(node, now)
+            .filter_map(|it| Some(it.last?.0.flush))
+            .min();
+        let slow_max = SLOW_OTHER_MAX * self.patience(node) + SLOW_OWN_MAX / 2;
+        let probes = self.servers.entry(node).or_default();
+        let (before, at) = probes.last.replace((sample, now)).unwrap_or((sample, now));
+        let gap = now.since(at);
+        probes.pending = None;
+        if gap.is_zero() || gap > GAP_MAX {
+            probes.steady_since = now;
+        }
+        let is_still = sample.is_stream_silent && sample.sent == before.sent;
+        probes.senders_still_since = probes
+            .senders_still_since
+            .or(sample.awaits_copies.then_some(at))
+            .filter(|_| is_still);
+        let is_busy =
+            u128::from(sample.wal.saturating_sub(before.wal) / BUSY_BYTES_PER_MS) > gap.as_millis();
+        probes.slow_for = if !is_busy
+            && usual.is_some_and(|it| sample.flush >= SLOW_FLUSH.max(it * SLOW_FACTOR))
+        {
+            (probes.slow_for + gap.min(GAP_MAX)).min(slow_max)
+        } else {
+            probes.slow_for.saturating_sub(gap)
+        };
+    }
+
+    /// Call it regularly. Returns the sick servers.
+    pub fn review(&mut self, home: Option<NodeId>, now: Mono) -> Vec<(NodeId, Sickness)> {
+        let sick: Vec<_> = self
+            .servers
+            .keys()
+            .filter_map(|it| Some((*it, self.sickness(*it, now)?.0)))
+            .collect();
+        for (node, _) in sick.iter().filter(|(_, it)| *it != Sickness::Silent) {
+            self.servers.entry(*node).or_default().sick_at = Some(now);
+        }
+        self.moves.retain(|at| now.since(*at) < REMEMBERED);
+        if home.is_some() && home != self.home {
+            let former = std::mem::replace(&mut self.home, home);
+            self.moves
+                .extend(former.filter(|it| self.was_sick(*it, now)).map(|_| now));
+        }
+        sick
+    }
+
+    /// Trouble that follows the home comes from its load, and another move won't end it.
+    fn patience(&self, node: NodeId) -> u32 {
+        if self.home == Some(node) {
+            1 << self.moves.len().min(4)
+        } else {
+            1
+        }
+    }
+
+    /// The healthy servers that one is compared with. Without any, the fault may be this node's, or that of shared storage.
+    fn references(&self, node: NodeId, now: Mono) -> impl Iterator<Item = &Probes> {
+        let others = self
+            .servers
+            .iter()
+            .filter(move |(other, _)| **other != node)
+            .map(|(_, it)| it);
+        others.filter(move |it| it.last.is_some_and(|(_, at)| now.since(at) <= GAP_MAX))
+    }
+
+    /// What is wrong with a server, and for how long it has been.
+    #[must_use]
+    pub fn sickness(&self, node: NodeId, now: Mono) -> Option<(Sickness, Duration)> {
+        let (probes, patience) = (self.servers.get(&node)?, self.patience(node));
+        let compared_since = self.references(node, now).map(|it| it.steady_since).min()?;
+        let stalls = probes
+            .pending
+            .into_iter()
+            .chain(probes.senders_still_since.map(|it| (Sickness::Senders, it)));
+        let stall = stalls
+            .filter(|(_, since)| now.since(compared_since.max(*since)) >= self.stall_max * patience)
+            .min();
+        let slow_max = if node == self.me {
+            SLOW_OWN_MAX
+        } else {
+            SLOW_OTHER_MAX
+        };
+        let slow = (probes.slow_for >= slow_max * patience)
+            .then_some((Sickness::SlowDisk, probes.slow_for));
+        stall
+            .map(|(sickness, since)| (sickness, now.since(since)))
+            .or(slow)
+    }
+
+    /// Is it sick, or has it been lately?
+    #[must_use]
+    pub fn was_sick(&self, node: NodeId, now: Mono) -> bool {
+        self.servers
+            .get(&node)
+            .and_then(|it| it.sick_at)
+            .is_some_and(|at| now.since(at) < REMEMBERED)
+    }
+
+    /// The duration of a server's last flush, or of the one that it still waits for.
+    #[must_use]
+    pub fn flush_time(&self, node: NodeId, now: Mono) -> Option<Duration> {
+        let probes = self.servers.get(&node)?;
+        let waited = probes
+            .pending
+            .filter(|(step, _)| *step == Sickness::Disk)
+            .map(|(_, since)| now.since(since));
+        waited
+            .filter(|it| *it > SLOW_FLUSH)
+            .max(probes.last.map(|(it, _)| it.flush))
+    }
+
+    /// A server that doesn't answer at all has other findings.
+    #[must_use]
+    pub fn finding(&self, node: NodeId, name: &str, now: Mono) -> Option<Finding> {
+        // A disk that hangs needs no comparison to be worth reporting.
+        let hung = self
+            .flush_time(node, now)
+            .filter(|it| *it > self.stall_max * 3)
+            .map(|it| (Sickness::Disk, it));
+        let (sickness, time) = self.sickness(node, now).or(hung)?;
+        let (seconds, check_disk) = (time.as_secs(), "check its volume: iostat -x 1; dmesg");
+        let (text, command) = match sickness {
+            Sickness::Silent | Sickness::NoAgent => return None,
+            Sickness::Link => (
+                format!("only small packets have passed to or from {name} for {seconds} s"),
+                "check the MTU of its network",
+            ),
+            Sickness::Disk => (
+                format!("{name}'s disk has completed no write for {seconds} s"),
+                check_disk,
+            ),
+            Sickness::Senders => (
+                format!("{name}'s WAL senders have stood still for {seconds} s"),
+                "pgaa-agent node restart",
+            ),
+            Sickness::SlowDisk => (
+                format!(
+                    "{name}'s disk is far slower than the others: a flush takes {} ms",
+                    self.flush_time(node, now)?.as_millis()
+                ),
+                check_disk,
+            ),
+        };
+        Some(Finding {
+            severity: if sickness.is_stall() && (self.home == Some(node) || node == self.me) {
+                Health::Critical
+            } else {
+                Health::Degraded
+            },
+            code: FindingCode::NodeSick.into(),
+            text,
+            command: format!("on {name}: {command}"),
+            subject: Subject::peers([name]),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use uuid::Uuid;
+
+    const NODES: [NodeId; 3] = [
+        NodeId(Uuid::from_u128(1)),
+        NodeId(Uuid::from_u128(2)),
+        NodeId(Uuid::from_u128(3)),
+    ];
+    const HANGS: u64 = u64::MAX;
+
+    /// The first node's view, with the time and the home.
+    struct Story(ServerHealth, Mono, usize);
+
+    impl Story {
+        fn new() -> Story {
+            let mut story = Story(
+                ServerHealth::new(NODES[0], Duration::from_secs(3)),
+                Mono(0),
+                1,
+            );
+            assert_eq!(story.run(5, [1, 1, 1], 0), None);
+            story
+        }
+
+        /// Returns the home's sickness.
+        fn run(
+            &mut self,
+            seconds: u64,
+            flushes_ms: [u64; 3],
+            bytes_per_ms: u64,
+        ) -> Option<Sickness> {
+            let Story(health, now, home) = self;
+            for _ in 0..seconds {
+                now.0 += 1000;
+                for (node, ms) in NODES.into_iter().zip(flushes_ms) {
+                    health.note_step(node, Sickness::Disk, *now);
+                    if ms != HANGS {
+                        health.note_sample(
+                            node,
+                            Sample {
+                                flush: Duration::from_millis(ms),
+                                wal: now.0 * bytes_per_ms,
+                                ..Sample::default()
+                            },
+                            *now,
+                        );
+                    }
+                }
+                health.review(Some(NODES[*home]), *now);
+            }
+            health.sickness(NODES[*home], *now).map(|it| it.0)
+        }
+    }
+
+    #[test]
+    fn a_stall_counts_only_while_another_server_is_well() {
+        let mut story = Story::new();
+        assert_eq!(story.run(20, [HANGS; 3], 0), None);
+        assert_eq!(story.run(3, [1, HANGS, 1], 0), None);
+        assert_eq!(story.run(1, [1, HANGS, 1], 0), Some(Sickness::Disk));
+        assert_eq!(story.run(1, [1, 1, 1], 0), None);
+        assert!(story.0.was_sick(NODES[1], story.1));
+    }
+
+    #[test]
+    fn a_disk_is_slow_only_without_a_bulk_job_and_beside_fast_ones() {
+        assert_eq!(Story::new().run(100, [1, 300, 1], 20_000), None);
+        assert_eq!(Story::new().run(100, [200, 300, 200], 0), None);
+        assert_eq!(Story::new().run(25, [1, 300, 1], 0), None);
+        assert_eq!(
+            Story::new().run(45, [1, 300, 1], 0),
+            Some(Sickness::SlowDisk)
+        );
+    }
+
+    #[test]
+    fn trouble_that_follows_the_home_moves_it_later() {
+        let mut story = Story::new();
+        assert_eq!(story.run(4, [1, HANGS, 1], 0), Some(Sickness::Disk));
+        story.2 = 2;
+        assert_eq!(story.run(6, [1, 1, HANGS], 0), None);
+        assert_eq!(story.run(1, [1, 1, HANGS], 0), Some(Sickness::Disk));
+    }
+}

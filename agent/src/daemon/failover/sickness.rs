@@ -1,0 +1,213 @@
+//! Probes this node's server and those of the members. `pgaa_core::failover::sickness` judges them.
+
+use crate::daemon::local::providers;
+use crate::daemon::state::context::FailoverContext;
+use crate::postgres::{HomeConnection, Source, SourceError, WireError};
+use log::{debug, info};
+use pgaa_core::cluster::lifecycle::Stage;
+use pgaa_core::cluster::roster::Roster;
+use pgaa_core::failover::sickness::{Sample, Sickness};
+use pgaa_core::finding::Finding;
+use pgaa_core::ids::{NodeId, pglogical_node_name};
+use pgaa_core::time::Mono;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::timeout;
+
+const PERIOD: Duration = Duration::from_secs(1);
+
+/// Besides the home, a node probes only so many members.
+const NEIGHBOURS: usize = 2;
+
+/// After a partition TCP may take minutes to retry, so a probe starts over. A flush gets longer, because each one that hangs keeps its
+/// server process.
+const ANSWER_MAX: Duration = Duration::from_secs(5);
+const FLUSH_MAX: Duration = Duration::from_secs(60);
+
+/// A restart or upgrade of an agent takes less.
+const AGENT_DOWN_MAX: Duration = Duration::from_secs(15);
+
+/// Runs until the agent stops.
+pub async fn run(node: Arc<FailoverContext>) {
+    if node.settings.stall_timeout.is_zero() {
+        return std::future::pending().await;
+    }
+    let (mut tasks, mut probed, mut sick) = (
+        JoinSet::new(),
+        BTreeMap::<NodeId, AbortHandle>::new(),
+        Vec::new(),
+    );
+    loop {
+        node.clocks.pulse(PERIOD).await;
+        let home = if node.settings.writes.has_lease() {
+            node.home_lease.watch_vote().borrow().home
+        } else {
+            node.status().home.mesh
+        };
+        let found = node.failover.health.lock().review(home, node.clocks.mono());
+        if found != sick {
+            info!("the servers that fail their probes: {found:?}");
+            sick = found;
+            node.cluster.changed.notify_one();
+        }
+        let watched = sick.iter().map(|(member, _)| *member).chain(home).collect();
+        let wanted = node
+            .cluster
+            .with_roster(|roster| targets(roster, node.id(), &watched));
+        let wanted = wanted
+            .filter(|_| node.cluster.lifecycle().stage == Stage::Ready)
+            .unwrap_or_default();
+        for (member, task) in probed.extract_if(.., |member, _| !wanted.contains(member)) {
+            task.abort();
+            node.failover.health.lock().note_error(member);
+        }
+        for member in wanted {
+            probed
+                .entry(member)
+                .or_insert_with(|| tasks.spawn(probe_repeatedly(Arc::clone(&node), member)));
+        }
+        while tasks.try_join_next().is_some() {}
+    }
+}
+
+fn targets(roster: &Roster, me: NodeId, watched: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+    let ring = roster.records.range(me..).chain(roster.records.range(..me));
+    let serving = ring
+        .filter(|(_, it)| it.is_compared())
+        .map(|(member, _)| *member);
+    serving
+        .enumerate()
+        .filter(|(place, member)| *place <= NEIGHBOURS || watched.contains(member))
+        .map(|(_, member)| member)
+        .collect()
+}
+
+async fn probe_repeatedly(node: Arc<FailoverContext>, member: NodeId) {
+    let (health, mut connection) = (&node.failover.health, None);
+    loop {
+        let (step, mut steps) = tokio::sync::watch::channel(Sickness::Silent);
+        let on_step = |next| {
+            step.send_replace(next);
+            health.lock().note_step(member, next, node.clocks.mono());
+        };
+        let expiry = async {
+            if timeout(ANSWER_MAX, steps.wait_for(|it| *it == Sickness::Disk))
+                .await
+                .is_ok()
+            {
+                tokio::time::sleep(FLUSH_MAX).await;
+            }
+        };
+        let outcome = tokio::select! {
+            outcome = probe(&node, member, connection.take(), on_step) => outcome,
+            () = expiry => continue,
+        };
+        match outcome {
+            Ok((kept, sample)) => {
+                connection = Some(kept);
+                health
+                    .lock()
+                    .note_sample(member, sample, node.clocks.mono());
+                // The last report stands in for a new one only while it names the right holder of the lease.
+                let is_current = || {
+                    !node.settings.writes.has_lease()
+                        || node.status().home.mesh == node.home_lease.view().0.home
+                };
+                if member == node.id() && is_current() {
+                    node.failover.balancers.note_server_well(node.clocks.mono());
+                }
+            }
+            // A link that drops packets ends connections too.
+            Err(error)
+                if matches!(
+                    error.downcast_ref(),
+                    Some(SourceError::Wire(
+                        WireError::TimedOut { .. } | WireError::Lost { .. }
+                    ))
+                ) => {}
+            Err(error) => {
+                debug!("the probe of {member} failed: {error:#}");
+                health.lock().note_error(member);
+                // Such as a server of an earlier release, which logs each attempt.
+                let has_refused = *step.borrow() == Sickness::Disk;
+                tokio::time::sleep(if has_refused { FLUSH_MAX / 4 } else { PERIOD }).await;
+            }
+        }
+        node.clocks.pulse(PERIOD).await;
+    }
+}
+
+async fn probe(
+    node: &FailoverContext,
+    member: NodeId,
+    kept: Option<HomeConnection>,
+    on_step: impl Fn(Sickness),
+) -> anyhow::Result<(HomeConnection, Sample)> {
+    on_step(Sickness::Silent);
+    let mut connection = match kept {
+        Some(connection) => connection,
+        None if member == node.id() => {
+            let local = node.postgres.replication.local_conninfo()?;
+            HomeConnection::open(&Source::new(&node.settings, local.clone(), local)).await?
+        }
+        None => HomeConnection::open(&providers::member_server(node, member)?).await?,
+    };
+    let sample = connection.probe(on_step).await?;
+    Ok((
+        connection,
+        Sample {
+            is_stream_silent: stream_silence(node, member) > Some(PERIOD),
+            ..sample
+        },
+    ))
+}
+
+fn stream_silence(node: &FailoverContext, member: NodeId) -> Option<Duration> {
+    let provider = pglogical_node_name(
+        member,
+        node.cluster.with_roster(|roster| roster.epoch(member))??,
+    );
+    let facts = node.server.last_facts()?;
+    let receiver = facts
+        .subscriptions
+        .values()
+        .find(|it| it.provider == provider)?
+        .order
+        .receiver;
+    receiver.silent_for.filter(|_| !receiver.is_full)
+}
+
+/// What is wrong with a member, or with this node.
+pub fn sickness_of(node: &FailoverContext, member: NodeId) -> Option<Sickness> {
+    let now = node.clocks.mono();
+    let is_unroutable = || {
+        member != node.id()
+            && node.settings.network.probes.is_some()
+            && !node.settings.stall_timeout.is_zero()
+            && now.since(Mono(0)) > AGENT_DOWN_MAX
+            && !node
+                .failover
+                .answers
+                .recent(now, AGENT_DOWN_MAX)
+                .contains(&member)
+    };
+    let probed = node.failover.health.lock().sickness(member, now);
+    probed
+        .map(|(sickness, _)| sickness)
+        .or_else(|| is_unroutable().then_some(Sickness::NoAgent))
+}
+
+/// One for each sick server.
+pub fn sickness_findings(node: &FailoverContext) -> Vec<Finding> {
+    let of_all = |roster: &Roster| {
+        let (health, now) = (node.failover.health.lock(), node.clocks.mono());
+        roster
+            .records
+            .values()
+            .filter_map(|it| health.finding(it.node, it.name.as_str(), now))
+            .collect()
+    };
+    node.cluster.with_roster(of_all).unwrap_or_default()
+}

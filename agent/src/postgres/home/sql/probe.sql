@@ -1,0 +1,2 @@
+-- See pgaa.probe_flush().
+SELECT pgaa.probe_flush()

@@ -1,0 +1,173 @@
+//! The judge of sick nodes: while one stalls, commits go on, none that has returned is lost, and no two nodes write at once.
+
+use crate::home::{HOME_MODE, await_home};
+use crate::{RECOVERY_MAX, seconds, spool};
+use anyhow::{Context, Result, ensure};
+use parking_lot::Mutex;
+use pgaa_harness::answers::await_answer;
+use pgaa_harness::cluster::Cluster;
+use pgaa_harness::command::call;
+use pgaa_harness::node::Node;
+use pgaa_harness::power::Machine;
+use pgaa_harness::scenario::play_unstarted;
+use pgaa_harness::session::{Session, sqlstate};
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::thread::{self, sleep};
+use std::time::Duration;
+
+/// Two writers would draw one number twice.
+const DRAW: &str = "with next as (update counter set last = last + 1 returning last)
+    insert into item select last, repeat('x', 1900) from next returning id";
+
+#[derive(Debug, Clone, Copy)]
+enum Fault {
+    HungDisk,
+    WrongMtu,
+    Frozen,
+    StoppedSenders,
+}
+
+#[test]
+fn commits_go_on_beside_a_stalled_node() -> Result<()> {
+    super::seeds(0..5)?.try_for_each(|seed| {
+        let fault = [
+            Fault::HungDisk,
+            Fault::WrongMtu,
+            Fault::Frozen,
+            Fault::StoppedSenders,
+        ][seed as usize % 4];
+        let is_home = seed % 5 != 4;
+        let outcome = play_unstarted(3, |cluster| run(cluster, fault, is_home));
+        println!(
+            "seed {seed}: {fault:?}, on the home: {is_home}: {}",
+            if outcome.is_ok() { "ok" } else { "FAILED" }
+        );
+        outcome.with_context(|| format!("repeat it with JUDGE_SEEDS={seed}..{}", seed + 1))
+    })
+}
+
+fn run(cluster: &Cluster, fault: Fault, is_home: bool) -> Result<()> {
+    let machines = cluster
+        .nodes()
+        .iter()
+        .map(Machine::new)
+        .collect::<Result<Vec<_>>>()?;
+    let all @ [home, second, third] = spool::start(cluster, HOME_MODE)?;
+    home.application_sql(
+        "create table counter (id int primary key, last int); insert into counter values (1, 0)",
+    )?;
+    cluster.await_schema(home)?;
+    let (victim, healthy) = if is_home {
+        (home, [second, third])
+    } else {
+        (third, [home, second])
+    };
+    let machine = machines
+        .iter()
+        .find(|it| it.node.name() == victim.name())
+        .context("no machine")?;
+    let (drawn, is_over) = (&Mutex::new(Vec::new()), &AtomicBool::new(false));
+    let await_commits = |count: usize| {
+        let wanted = drawn.lock().len() + count;
+        cluster
+            .eventually(seconds(30), "commits return", |_| {
+                (drawn.lock().len() >= wanted)
+                    .then_some(())
+                    .context("too few")
+            })
+            .map(drop)
+    };
+    let meanwhile = || {
+        await_commits(20)?;
+        if let Fault::HungDisk = fault {
+            let words = format!("{}'s disk has completed no write", victim.name());
+            cluster.eventually(seconds(30), "status names the cause", |_| {
+                second.tells("node_sick", &words)
+            })?;
+        }
+        let writer = await_home(cluster, &healthy)?;
+        ensure!(
+            is_home || writer.name() == home.name(),
+            "a healthy home was replaced"
+        );
+        writer.order(&[
+            "home",
+            "move",
+            healthy[usize::from(writer.name() == healthy[0].name())].name(),
+        ])?;
+        await_commits(20)
+    };
+    thread::scope(|scope| {
+        let clients = all.map(|node| scope.spawn(move || draw(node, drawn, is_over)));
+        let outcome = await_commits(80)
+            .and_then(|()| inject(cluster, machine, fault, meanwhile))
+            .and_then(|()| await_commits(20));
+        is_over.store(true, SeqCst);
+        clients
+            .into_iter()
+            .try_for_each(|it| it.join().ok().context("panicked")?)
+            .and(outcome)
+    })?;
+    cluster.await_assembly(RECOVERY_MAX)?;
+    let drawn = drawn.lock();
+    await_answer(
+        cluster,
+        &all,
+        &format!(
+            "select count(*) from item where id in ({})",
+            drawn.join(",")
+        ),
+        &drawn.len().to_string(),
+    )?;
+    await_answer(
+        cluster,
+        &all,
+        "select count(*) = (select last from counter) from item",
+        "t",
+    )
+}
+
+fn inject(
+    cluster: &Cluster,
+    machine: &Machine,
+    fault: Fault,
+    meanwhile: impl FnOnce() -> Result<()>,
+) -> Result<()> {
+    let node = machine.node;
+    let senders = node.sql("select pid from pg_stat_replication")?;
+    let signal = |name| {
+        senders
+            .lines()
+            .try_for_each(|pid| call("kill", &[name, pid]).map(drop))
+    };
+    let limit = |bytes| cluster.net.limit_packets(node.name(), bytes);
+    match fault {
+        Fault::HungDisk => machine.with_hung_disks(meanwhile),
+        Fault::WrongMtu => limit(1400).and_then(|()| meanwhile()).and(limit(1 << 30)),
+        Fault::Frozen => node.freeze().and_then(|()| meanwhile()).and(node.thaw()),
+        Fault::StoppedSenders => signal("-STOP")
+            .and_then(|()| meanwhile())
+            .and(signal("-CONT")),
+    }
+}
+
+/// Writes to one node whenever that allows it.
+fn draw(node: &Node, drawn: &Mutex<Vec<String>>, is_over: &AtomicBool) -> Result<()> {
+    let mut kept = None;
+    while !is_over.load(SeqCst) {
+        sleep(Duration::from_millis(50));
+        let Some(session) = kept.take().or_else(|| Session::open(node).ok()) else {
+            continue;
+        };
+        match session.text(DRAW) {
+            Ok(number) => drawn.lock().push(number),
+            Err(error) => match sqlstate(&error) {
+                Some("25006" | "40001") => sleep(Duration::from_millis(200)),
+                None | Some("57P01" | "57014") => continue,
+                Some(_) => return Err(error),
+            },
+        }
+        kept = Some(session);
+    }
+    Ok(())
+}
