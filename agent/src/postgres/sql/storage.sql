@@ -10,7 +10,7 @@ WITH middle AS MATERIALIZED (
     SELECT a.backend_xid AS xid, false AS is_prepared, a.xact_start AS began_at,
            pg_catalog.format('the transaction of session %s (%s)', a.pid, pg_catalog.concat_ws(', ', 'role ' || a.usename, 'database ' || a.datname,
                nullif(a.application_name, ''), a.state, 'open since ' || pg_catalog.date_trunc('second', a.xact_start))) AS description,
-           pg_catalog.format('SELECT pg_terminate_backend(%s)', a.pid) AS remedy
+           pg_catalog.format('SELECT pg_catalog.pg_terminate_backend(%s)', a.pid) AS remedy
       FROM pg_catalog.pg_stat_activity AS a
      WHERE a.backend_xid IS NOT NULL
      UNION ALL
