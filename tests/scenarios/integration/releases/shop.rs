@@ -79,6 +79,12 @@ pub fn store(cluster: &Cluster, [a, b, _]: [&Node; 3]) -> Result<Stored> {
     cluster.net.isolate("a")?;
     a.application_sql("update public.prices set cents = 101 where id = 1")?;
     b.application_sql("update public.prices set cents = 102 where id = 1")?;
+    // A relay would omit the older change, which has lost there already.
+    cluster.net.reconnect("a", "b")?;
+    cluster.eventually(seconds(120), "the conflict is stored", |_| {
+        ensure!(!b.sql(CONFLICTS)?.is_empty(), "no conflict");
+        Ok(())
+    })?;
     cluster.net.heal()?;
     await_answer(
         cluster,
@@ -86,8 +92,7 @@ pub fn store(cluster: &Cluster, [a, b, _]: [&Node; 3]) -> Result<Stored> {
         "select cents from public.prices where id = 1",
         "102",
     )?;
-    cluster.eventually(seconds(120), "the conflict and a backup are stored", |_| {
-        ensure!(!b.sql(CONFLICTS)?.is_empty(), "no conflict");
+    cluster.eventually(seconds(120), "a backup is stored", |_| {
         let report = a.status()?.backup.context("no backups")?;
         ensure!(report.last.is_some(), "{report:?}");
         Ok(())
