@@ -178,7 +178,11 @@ fn told_to_people(a: &Node) -> Result<()> {
     let output = a.ask(&["verify", "--repair", "--dry-run", "shared"])?;
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     ensure!(output.status.code() == Some(2), "{text}");
-    for expected in ["live at its author", "no row: majority", "deleted earlier"] {
+    for expected in [
+        "live at its author",
+        "as on c: deletes unknown",
+        "deleted earlier",
+    ] {
         ensure!(text.contains(expected), "no {expected:?} in\n{text}");
     }
     let repaired = a.order(&["verify", "--repair", "shared"])?;
@@ -198,7 +202,7 @@ fn by_name(cluster: &Cluster, a: &Node) -> Result<()> {
     })?;
     let repaired =
         a.sql("select id, value from public.shared where id in (20000, 30000, 40000) order by id")?;
-    ensure!(repaired == "20000|0\n30000|0", "{repaired}");
+    ensure!(repaired == "20000|0\n30000|0\n40000|3", "{repaired}");
     let kept = a.sql("select count(*) from pgaa.repairs where relation = 'public.shared'")?;
     ensure!(kept != "0", "what was there before is not kept");
     let report = verify(a, &["nowhere"])?;
