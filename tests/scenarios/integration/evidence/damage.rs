@@ -71,7 +71,9 @@ fn heal(settings: &str) -> Result<()> {
         c.start_postgres()?;
         cluster.await_assembly(RECOVERY_MAX)?;
 
-        a.order(&["node", "reinit", a.name()])?;
+        cluster.eventually(seconds(60), "it knows that all members are back", |_| {
+            a.order(&["node", "reinit", a.name()]).map(drop)
+        })?;
         was_recreated(cluster, a)?;
         await_answer(cluster, &all, INTACT, "1000")?;
         if !settings.is_empty() {
