@@ -33,8 +33,6 @@ pub enum Sickness {
     Link,
     /// It completes no flush.
     Disk,
-    /// Its commits wait for copies, and its WAL senders stand still.
-    Senders,
     /// Its flushes are far slower than those of other servers.
     SlowDisk,
     /// Load balancers can't find it, because its agent is down.
@@ -45,7 +43,7 @@ impl Sickness {
     /// Is it useless to wait for its stream?
     #[must_use]
     pub fn is_stall(self) -> bool {
-        self <= Sickness::Senders
+        self <= Sickness::Disk
     }
 }
 
@@ -56,12 +54,6 @@ pub struct Sample {
     pub flush: Duration,
     /// The server's position in its WAL.
     pub wal: u64,
-    /// Changes when any of its senders advances.
-    pub sent: u64,
-    /// Do commits wait for copies, while no sender waits for a lock?
-    pub awaits_copies: bool,
-    /// Does this node's receiver get nothing from it, although it has room?
-    pub is_stream_silent: bool,
 }
 
 #[derive(Debug, Default)]
@@ -71,7 +63,6 @@ struct Probes {
     last: Option<(Sample, Mono)>,
     /// Since when probes have completed without a gap.
     steady_since: Mono,
-    senders_still_since: Option<Mono>,
     /// Rises while flushes are slow, and falls while they aren't.
     slow_for: Duration,
     sick_at: Option<Mono>,
@@ -136,11 +127,7 @@ impl ServerHealth {
         if gap.is_zero() || gap > GAP_MAX {
             probes.steady_since = now;
         }
-        let is_still = sample.is_stream_silent && sample.sent == before.sent;
-        probes.senders_still_since = probes
-            .senders_still_since
-            .or(sample.awaits_copies.then_some(at))
-            .filter(|_| is_still);
+
         let is_busy =
             u128::from(sample.wal.saturating_sub(before.wal) / BUSY_BYTES_PER_MS) > gap.as_millis();
         probes.slow_for = if !is_busy
@@ -195,13 +182,9 @@ impl ServerHealth {
     pub fn sickness(&self, node: NodeId, now: Mono) -> Option<(Sickness, Duration)> {
         let (probes, patience) = (self.servers.get(&node)?, self.patience(node));
         let compared_since = self.references(node, now).map(|it| it.steady_since).min()?;
-        let stalls = probes
-            .pending
-            .into_iter()
-            .chain(probes.senders_still_since.map(|it| (Sickness::Senders, it)));
-        let stall = stalls
-            .filter(|(_, since)| now.since(compared_since.max(*since)) >= self.stall_max * patience)
-            .min();
+        let stall = probes.pending.filter(|(_, since)| {
+            now.since(compared_since.max(*since)) >= self.stall_max * patience
+        });
         let slow_max = if node == self.me {
             SLOW_OWN_MAX
         } else {
@@ -256,10 +239,7 @@ impl ServerHealth {
                 format!("{name}'s disk has completed no write for {seconds} s"),
                 check_disk,
             ),
-            Sickness::Senders => (
-                format!("{name}'s WAL senders have stood still for {seconds} s"),
-                "pgaa-agent node restart",
-            ),
+
             Sickness::SlowDisk => (
                 format!(
                     "{name}'s disk is far slower than the others: a flush takes {} ms",
@@ -326,7 +306,6 @@ mod tests {
                             Sample {
                                 flush: Duration::from_millis(ms),
                                 wal: now.0 * bytes_per_ms,
-                                ..Sample::default()
                             },
                             *now,
                         );

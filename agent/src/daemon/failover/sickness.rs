@@ -8,7 +8,7 @@ use pgaa_core::cluster::lifecycle::Stage;
 use pgaa_core::cluster::roster::Roster;
 use pgaa_core::failover::sickness::{Sample, Sickness};
 use pgaa_core::finding::Finding;
-use pgaa_core::ids::{NodeId, pglogical_node_name};
+use pgaa_core::ids::NodeId;
 use pgaa_core::time::Mono;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -155,28 +155,7 @@ async fn probe(
         None => HomeConnection::open(&providers::member_server(node, member)?).await?,
     };
     let sample = connection.probe(on_step).await?;
-    Ok((
-        connection,
-        Sample {
-            is_stream_silent: stream_silence(node, member) > Some(PERIOD),
-            ..sample
-        },
-    ))
-}
-
-fn stream_silence(node: &FailoverContext, member: NodeId) -> Option<Duration> {
-    let provider = pglogical_node_name(
-        member,
-        node.cluster.with_roster(|roster| roster.epoch(member))??,
-    );
-    let facts = node.server.last_facts()?;
-    let receiver = facts
-        .subscriptions
-        .values()
-        .find(|it| it.provider == provider)?
-        .order
-        .receiver;
-    receiver.silent_for.filter(|_| !receiver.is_full)
+    Ok((connection, sample))
 }
 
 /// What is wrong with a member, or with this node.

@@ -17,7 +17,7 @@ impl HomeConnection {
         self.value(&format!("SELECT '{:LARGE_BYTES$}'", "")).await?;
         on_step(Sickness::Disk);
         let found = self.value(sql!("probe").text).await?;
-        let Ok((flush_us, wal, sent, awaits_copies)) = serde_json::from_str(&found) else {
+        let Ok((flush_us, wal)) = serde_json::from_str(&found) else {
             return Err(SourceError::Unexpected {
                 who: "a probed server",
                 found,
@@ -26,9 +26,6 @@ impl HomeConnection {
         Ok(Sample {
             flush: Duration::from_micros(flush_us),
             wal,
-            sent,
-            awaits_copies,
-            is_stream_silent: false,
         })
     }
 }

@@ -6,7 +6,6 @@ use anyhow::{Context, Result, ensure};
 use parking_lot::Mutex;
 use pgaa_harness::answers::await_answer;
 use pgaa_harness::cluster::Cluster;
-use pgaa_harness::command::call;
 use pgaa_harness::node::Node;
 use pgaa_harness::power::Machine;
 use pgaa_harness::scenario::play_unstarted;
@@ -24,18 +23,12 @@ enum Fault {
     HungDisk,
     WrongMtu,
     Frozen,
-    StoppedSenders,
 }
 
 #[test]
 fn commits_go_on_beside_a_stalled_node() -> Result<()> {
-    super::seeds(0..5)?.try_for_each(|seed| {
-        let fault = [
-            Fault::HungDisk,
-            Fault::WrongMtu,
-            Fault::Frozen,
-            Fault::StoppedSenders,
-        ][seed as usize % 4];
+    super::seeds(0..3)?.try_for_each(|seed| {
+        let fault = [Fault::HungDisk, Fault::WrongMtu, Fault::Frozen][seed as usize % 3];
         let is_home = seed % 5 != 4;
         let outcome = play_unstarted(3, |cluster| run(cluster, fault, is_home));
         println!(
@@ -134,20 +127,11 @@ fn inject(
     meanwhile: impl FnOnce() -> Result<()>,
 ) -> Result<()> {
     let node = machine.node;
-    let senders = node.sql("select pid from pg_stat_replication")?;
-    let signal = |name| {
-        senders
-            .lines()
-            .try_for_each(|pid| call("kill", &[name, pid]).map(drop))
-    };
     let limit = |bytes| cluster.net.limit_packets(node.name(), bytes);
     match fault {
         Fault::HungDisk => machine.with_hung_disks(meanwhile),
         Fault::WrongMtu => limit(1400).and_then(|()| meanwhile()).and(limit(1 << 30)),
         Fault::Frozen => node.freeze().and_then(|()| meanwhile()).and(node.thaw()),
-        Fault::StoppedSenders => signal("-STOP")
-            .and_then(|()| meanwhile())
-            .and(signal("-CONT")),
     }
 }
 

@@ -14,8 +14,7 @@ CREATE OR REPLACE FUNCTION pgaa.enter_home_phase(term int8, phase int8, length_m
 CREATE OR REPLACE FUNCTION pgaa.renew_home(term int8, voter uuid, length_ms int8) RETURNS int8[]
     LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';
 
--- Writes a WAL record and flushes it. Returns the microseconds of that, the position, the progress of the WAL senders, and whether
--- commits wait for them. docs/design/sick-nodes.md
+-- Writes a WAL record and flushes it. Returns the microseconds of that, and the position. docs/design/sick-nodes.md
 CREATE OR REPLACE FUNCTION pgaa.probe_flush() RETURNS json LANGUAGE plpgsql AS $function$
 DECLARE
     began timestamptz := pg_catalog.clock_timestamp();
@@ -24,11 +23,6 @@ DECLARE
 BEGIN
     PERFORM pgaa.flush_wal();
     took := pg_catalog.clock_timestamp() - began;
-    RETURN pg_catalog.json_build_array(greatest(extract(epoch FROM took) * 1000000, 0)::int8, written - '0/0',
-        (SELECT coalesce(pg_catalog.sum(s.sent_lsn - '0/0'), 0) FROM pg_catalog.pg_stat_get_wal_senders() AS s WHERE s.sync_priority > 0),
-        pg_catalog.current_setting('synchronous_standby_names') <> '' AND (
-            SELECT pg_catalog.bool_or(a.wait_event = 'SyncRep') IS TRUE
-                   AND pg_catalog.bool_or(a.backend_type = 'walsender' AND a.wait_event_type IN ('Lock', 'IO')) IS NOT TRUE
-              FROM pg_catalog.pg_stat_get_activity(NULL) AS a));
+    RETURN pg_catalog.json_build_array(greatest(extract(epoch FROM took) * 1000000, 0)::int8, written - '0/0');
 END
 $function$;
