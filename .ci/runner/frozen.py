@@ -50,9 +50,7 @@ def freeze(targets: list[str]) -> Frozen:
     # The whole workspace: one package alone has other features, and its dependencies would be compiled again.
     listing = ["cargo", "nextest", "list", "--workspace", "--list-type=binaries-only", "--message-format=json"]
     binaries = output(*listing, *targets)
-    for old in idle_runs()[:-RUNS_KEPT]:
-        old.remove()
-    path = RUNS / str(time.time_ns())
+    path = new_path()
     (path / "debug/deps").mkdir(parents=True)
     frozen = Frozen(path)
     for binary in json.loads(binaries)["rust-binaries"].values():
@@ -63,6 +61,19 @@ def freeze(targets: list[str]) -> Frozen:
     (path / "binaries.json").write_text(binaries)
     (path / "cargo.json").write_text(output("cargo", "metadata", "--format-version=1", "--no-deps"))
     return frozen
+
+
+def reuse(saved: pathlib.Path) -> Frozen:
+    """A new run with the programs that `.ci/tests save` has put there."""
+    path = new_path()
+    shutil.copytree(saved, path, ignore=shutil.ignore_patterns("lock"))
+    return Frozen(path)
+
+
+def new_path() -> pathlib.Path:
+    for old in idle_runs()[:-RUNS_KEPT]:
+        old.remove()
+    return RUNS / str(time.time_ns())
 
 
 def idle_runs() -> list[Frozen]:
