@@ -47,6 +47,9 @@ use tokio::runtime;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
+/// As much as a main thread has.
+const STACK_BYTES: usize = 8 << 20;
+
 /// How many nodes may wait to be asked for their records.
 const HINTS_MAX: usize = 1024;
 
@@ -65,7 +68,13 @@ pub fn run(
     let (mut current, mut earlier, mut refused) = (Arc::new(loaded), None, None);
     loop {
         log::set_max_level(level.unwrap_or(current.settings.log.level));
-        let runtime = runtime::Builder::new_current_thread()
+        // One thread runs all tasks, but not always the same: see `durable::disk`. A child process may die with the thread that has
+        // started it, so threads are kept.
+        let runtime = runtime::Builder::new_multi_thread()
+            .worker_threads(1)
+            .thread_name("pgaa-agent")
+            .thread_stack_size(STACK_BYTES)
+            .thread_keep_alive(Duration::MAX)
             .enable_all()
             .build()?;
         let config = LiveConfig::new(sources.clone(), Arc::clone(&current), refused.take());
@@ -149,11 +158,10 @@ impl Agent {
             systemd.stopping();
         }
         self.stop.send_replace(true);
-        self.tasks.abort_all();
+        self.tasks.shutdown().await;
         failover::lease::cover_restart(&node.for_failover).await;
-        if let Err(error) = node.cluster.store_roster() {
-            warn!("the roster could not be stored: {error}");
-        }
+        node.cluster.store_roster();
+        crate::durable::await_writes();
         match ended {
             None => {
                 let what = if next.is_some() {

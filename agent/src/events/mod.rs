@@ -93,9 +93,12 @@ impl Events {
             .iter()
             .map(|line| format!("{line}\n"))
             .collect::<String>();
-        if let Err(error) = durable::write(&self.path, text.as_bytes(), 0o600) {
-            warn!("events can't be kept on disk: {error}");
-        }
+        let path = self.path.clone();
+        durable::in_background(move || {
+            if let Err(error) = durable::write(&path, text.as_bytes(), 0o600) {
+                warn!("events can't be kept on disk: {error}");
+            }
+        });
     }
 
     /// Records what happened, in the log as well.
@@ -133,14 +136,17 @@ impl Events {
             return;
         };
         line.push(b'\n');
-        let opened = OpenOptions::new()
-            .append(true)
-            .create(true)
-            .mode(0o600)
-            .open(&self.path);
-        if let Err(error) = opened.and_then(|mut file| file.write_all(&line)) {
-            warn!("an event can't be kept on disk: {error}");
-        }
+        let path = self.path.clone();
+        durable::in_background(move || {
+            let opened = OpenOptions::new()
+                .append(true)
+                .create(true)
+                .mode(0o600)
+                .open(path);
+            if let Err(error) = opened.and_then(|mut file| file.write_all(&line)) {
+                warn!("an event can't be kept on disk: {error}");
+            }
+        });
     }
 
     /// The events since `since`, oldest first.

@@ -2,8 +2,8 @@
 //!
 //! Does not know what the identity is used for. The data epoch lives in the database.
 
-use crate::durable::{self, DurableError};
-use parking_lot::{Mutex, MutexGuard};
+use crate::durable::{self, DiskMutex, DurableError};
+use parking_lot::MutexGuard;
 use pgaa_core::ids::NodeId;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
@@ -28,7 +28,7 @@ struct IdentityFile {
 pub struct Identity {
     path: PathBuf,
     node: NodeId,
-    versions: Mutex<RecordVersions>,
+    versions: DiskMutex<RecordVersions>,
 }
 
 #[derive(Debug)]
@@ -58,7 +58,7 @@ impl Identity {
         Ok(Identity {
             path,
             node: stored.node,
-            versions: Mutex::new(RecordVersions {
+            versions: DiskMutex::new(RecordVersions {
                 generation: stored.generation,
                 used: reserved,
                 reserved,

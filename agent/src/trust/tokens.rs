@@ -4,8 +4,8 @@
 //! grow), so merging what two members know needs no order. Must not decide who may enrol.
 
 use super::token::{JoinToken, NoRandomness, Secret, TokenId};
-use crate::durable::{self, DurableError};
-use parking_lot::{Mutex, MutexGuard};
+use crate::durable::{self, DiskMutex, DurableError};
+use parking_lot::MutexGuard;
 use pgaa_core::ids::NodeId;
 use pgaa_core::time::Wall;
 use serde::{Deserialize, Serialize};
@@ -169,7 +169,7 @@ pub struct TokenListing {
 /// The tokens of this node.
 pub struct Tokens {
     path: PathBuf,
-    entries: Mutex<BTreeMap<TokenId, TokenEntry>>,
+    entries: DiskMutex<BTreeMap<TokenId, TokenEntry>>,
 }
 
 impl Tokens {
@@ -179,7 +179,7 @@ impl Tokens {
         let entries = durable::read_json(&path)?.unwrap_or_default();
         Ok(Tokens {
             path,
-            entries: Mutex::new(entries),
+            entries: DiskMutex::new(entries),
         })
     }
 

@@ -1,7 +1,6 @@
 //! Stores the roster periodically.
 
 use crate::daemon::state::agent::AgentState;
-use log::warn;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -14,8 +13,6 @@ const ROSTER_PERIOD: Duration = Duration::from_secs(60);
 pub async fn keep_roster(node: Arc<AgentState>) {
     loop {
         sleep(ROSTER_PERIOD).await;
-        if let Err(error) = node.cluster.store_roster() {
-            warn!("the roster could not be stored: {error}");
-        }
+        node.cluster.store_roster();
     }
 }

@@ -404,10 +404,8 @@ impl Reconciler {
                 let heartbeat = record.heartbeat;
                 node.cluster
                     .publish(record, update.announce, observation.now.mono);
-                if update.persist
-                    && let Err(error) = node.cluster.store_roster()
-                {
-                    warn!("the roster could not be stored: {error}");
+                if update.persist {
+                    node.cluster.store_roster();
                 }
                 self.memory.note_published(heartbeat, &observation.observed);
                 if let Some(series) = self.memory.series {

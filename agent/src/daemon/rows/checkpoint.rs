@@ -7,7 +7,7 @@ use super::participants::Participants;
 use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::context::RowsContext;
 use crate::daemon::state::progress::{BackgroundCheckpoints, TableProgress, VerifyCheckpoint};
-use crate::durable::DurableError;
+use crate::durable::{DiskMutex, DurableError};
 use anyhow::Context;
 use log::warn;
 use parking_lot::{Mutex, MutexGuard};
@@ -27,7 +27,7 @@ pub struct Checkpointer<'a> {
     /// The number in this run of the agent: only the newest one is kept.
     number: u64,
     began: Mono,
-    inner: Mutex<CheckpointerInner>,
+    inner: DiskMutex<CheckpointerInner>,
 }
 
 struct CheckpointerInner {
@@ -86,7 +86,7 @@ impl<'a> Checkpointer<'a> {
             node,
             number,
             began: node.clocks.mono(),
-            inner: Mutex::new(CheckpointerInner {
+            inner: DiskMutex::new(CheckpointerInner {
                 before_ms: checkpoint.took_ms,
                 checkpoint,
                 written: None,

@@ -4,8 +4,8 @@
 //! Must not talk to anybody.
 
 use super::store::Store;
-use crate::durable::DurableError;
-use parking_lot::{Mutex, MutexGuard};
+use crate::durable::{DiskMutex, DurableError};
+use parking_lot::MutexGuard;
 use pgaa_core::cluster::lifecycle::{Lifecycle, Stage};
 use pgaa_core::cluster::reachability::{Reach, Reachability};
 use pgaa_core::cluster::record::{Catalog, NodeRecord};
@@ -55,7 +55,7 @@ pub struct ClusterState {
     /// This node.
     pub me: NodeId,
     store: Store,
-    known: Mutex<Inner>,
+    known: DiskMutex<Inner>,
     /// Wakes the reconciler: something it plans by has changed.
     pub changed: Notify,
     /// Wakes the exchange: our own record has a new version that matters to others.
@@ -78,7 +78,7 @@ impl ClusterState {
             me,
             store,
             stage: watch::channel(known.lifecycle.stage).0,
-            known: Mutex::new(known),
+            known: DiskMutex::new(known),
             changed: Notify::new(),
             record_changed: Notify::new(),
             published: watch::channel(0).0,
@@ -227,11 +227,17 @@ impl ClusterState {
         Ok(result)
     }
 
-    /// Stores the roster as it is, so that addresses survive a restart.
-    pub fn store_roster(&self) -> Result<(), DurableError> {
-        match &self.lock().roster {
-            Some(roster) => self.store.set_roster(roster),
-            None => Ok(()),
+    /// Stores the roster in the background, so that addresses survive a restart.
+    pub fn store_roster(&self) {
+        // The lock keeps this write ahead of those of later rosters.
+        let known = self.lock();
+        if let Some(roster) = known.roster.clone() {
+            let store = self.store.clone();
+            crate::durable::in_background(move || {
+                if let Err(error) = store.set_roster(&roster) {
+                    log::warn!("the roster could not be stored: {error}");
+                }
+            });
         }
     }
 

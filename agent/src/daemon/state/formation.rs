@@ -1,5 +1,6 @@
 //! The state of founding a cluster or enrolling in one.
 
+use crate::durable::DiskMutex;
 use crate::peer::{PairingClient, PairingError, Refusal};
 use parking_lot::{Mutex, MutexGuard};
 use pgaa_core::founding::Founding;
@@ -32,7 +33,7 @@ pub struct Formation {
     /// Questions to nodes that share no CA with this one yet.
     pub pairing: PairingClient,
     /// The founding machine.
-    founding: Mutex<Founding>,
+    founding: DiskMutex<Founding>,
     /// Removed nodes that have called since the last exchange period.
     removed_callers: Mutex<BTreeSet<NodeId>>,
     /// When a member has last refused this node's token, and how.
@@ -49,7 +50,7 @@ impl Formation {
     pub fn new(pairing: PairingClient, founding: Founding) -> Self {
         Self {
             pairing,
-            founding: Mutex::new(founding),
+            founding: DiskMutex::new(founding),
             removed_callers: Default::default(),
             token_refusal: Mutex::default(),
             problem: Default::default(),

@@ -1,6 +1,6 @@
 //! This member's vote on the home, and what it knows of the lease.
 
-use crate::durable::{self, DurableError};
+use crate::durable::{self, DiskMutex, DurableError};
 use log::warn;
 use parking_lot::Mutex;
 use pgaa_core::failover::home_lease::{HomeLeaseView, Readiness, Vote, Voter};
@@ -13,7 +13,7 @@ use tokio::sync::{Notify, watch};
 pub struct HomeLeaseState {
     path: PathBuf,
     floor_path: PathBuf,
-    voter: Mutex<Voter>,
+    voter: DiskMutex<Voter>,
     vote: watch::Sender<Vote>,
     /// The lease's view, with the time at which its home last changed.
     view: watch::Sender<(HomeLeaseView, Mono)>,
@@ -32,7 +32,7 @@ impl HomeLeaseState {
         Ok(Self {
             path,
             floor_path,
-            voter: Mutex::new(Voter::restore(vote, floor, me, now)),
+            voter: DiskMutex::new(Voter::restore(vote, floor, me, now)),
             vote: watch::Sender::new(vote),
             view: watch::Sender::new((HomeLeaseView::default(), now)),
             readiness: Mutex::default(),

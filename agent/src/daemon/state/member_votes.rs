@@ -1,12 +1,12 @@
 //! This node's vote on who belongs to the cluster (see `pgaa_core::cluster::membership`), kept durably.
 
 use super::context::ClusterContext;
-use crate::durable::{self, DurableError};
+use crate::durable::{self, DiskMutex, DurableError};
 use crate::peer::{Refusal, SentKeys};
 use crate::trust::keys::{KeySet, KeySetError};
 use crate::trust::{Authority, names};
 use anyhow::Context;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::MutexGuard;
 use pgaa_core::cluster::membership::voter::{MemberVoterContext, Vote};
 use pgaa_core::cluster::membership::{
     KeyChange, MemberBallot, MemberChange, MemberVerdict, VoteRequest, membership_voters,
@@ -21,7 +21,7 @@ use thiserror::Error;
 #[derive(Debug)]
 pub struct MemberVotes {
     path: PathBuf,
-    vote: Mutex<Vote>,
+    vote: DiskMutex<Vote>,
 }
 
 /// A join can't be confirmed yet.
@@ -36,7 +36,7 @@ impl MemberVotes {
         let vote = durable::read_json(&path)?.unwrap_or_default();
         Ok(MemberVotes {
             path,
-            vote: Mutex::new(vote),
+            vote: DiskMutex::new(vote),
         })
     }
 

@@ -4,7 +4,7 @@
 //! the joiners' lease first.
 
 use super::context::SchemaContext;
-use crate::durable;
+use crate::durable::{self, DiskMutex};
 use crate::peer::Refusal;
 use parking_lot::Mutex;
 use pgaa_core::cluster::reachability::Reach;
@@ -25,7 +25,7 @@ use tokio::sync::{Notify, watch};
 #[derive(Debug)]
 pub struct SchemaVotes {
     path: PathBuf,
-    kept: Mutex<StoredVote>,
+    kept: DiskMutex<StoredVote>,
     /// Does the own server answer, and has every earlier lease of this node ended?
     able: AtomicBool,
     /// Members that an operator lets this node do without, and until when.
@@ -65,7 +65,7 @@ impl SchemaVotes {
         };
         Ok(SchemaVotes {
             path,
-            kept: Mutex::new(kept),
+            kept: DiskMutex::new(kept),
             able: AtomicBool::new(false),
             without: Mutex::default(),
             users: Mutex::default(),

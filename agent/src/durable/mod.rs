@@ -2,6 +2,10 @@
 //!
 //! Knows nothing of what is in them.
 
+mod disk;
+
+pub use disk::{DiskMutex, await_writes, in_background};
+
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::fs::{self, File, OpenOptions};
@@ -41,10 +45,24 @@ fn io_error(verb: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Durabl
     move |source| DurableError::Io { verb, path, source }
 }
 
+fn on_disk_thread(
+    path: &Path,
+    work: impl FnOnce(&Path) -> Result<(), DurableError> + Send + 'static,
+) -> Result<(), DurableError> {
+    let owned = path.to_owned();
+    disk::complete(move || work(&owned))
+        .unwrap_or_else(|| Err(io_error("change", path)(io::ErrorKind::Interrupted.into())))
+}
+
 /// Writes `bytes` to `path` with `mode`: a temporary file beside it, fsync, rename, fsync of the
 /// directory. After a crash the file holds either the old bytes or the new; after a failure, as on
 /// a full disk, the old.
 pub fn write(path: &Path, bytes: &[u8], mode: u32) -> Result<(), DurableError> {
+    let bytes = zeroize::Zeroizing::new(bytes.to_vec());
+    on_disk_thread(path, move |path| replace(path, &bytes, mode))
+}
+
+fn replace(path: &Path, bytes: &[u8], mode: u32) -> Result<(), DurableError> {
     let mut name = path.file_name().unwrap_or_default().to_owned();
     name.push(format!(".{}.new", std::process::id()));
     let temporary = path.with_file_name(name);
@@ -90,22 +108,22 @@ pub fn read(path: &Path) -> Result<Option<Vec<u8>>, DurableError> {
 
 /// Removes a file, durably; it is no error when there is none.
 pub fn remove(path: &Path) -> Result<(), DurableError> {
-    match fs::remove_file(path) {
-        Ok(()) => {}
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        Err(error) => return Err(io_error("remove", path)(error)),
-    }
-    sync_directory(path)
+    on_disk_thread(path, |path| match fs::remove_file(path) {
+        Ok(()) => sync_directory(path),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        Err(error) => Err(io_error("remove", path)(error)),
+    })
 }
 
 /// Makes a directory and its parents with `mode`, if they aren't there.
 pub fn make_directory(path: &Path, mode: u32) -> Result<(), DurableError> {
-    let mut builder = fs::DirBuilder::new();
-    builder
-        .recursive(true)
-        .mode(mode)
-        .create(path)
-        .map_err(io_error("create", path))
+    on_disk_thread(path, move |path| {
+        fs::DirBuilder::new()
+            .recursive(true)
+            .mode(mode)
+            .create(path)
+            .map_err(io_error("create", path))
+    })
 }
 
 /// Writes a value as JSON, mode 0600.
