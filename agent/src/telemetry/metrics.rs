@@ -378,6 +378,9 @@ fn load_metrics(text: &mut Scrape, report: &StatusReport) {
             flush_us as f64 / 1e6,
         );
     }
+    if let Some(commit_us) = node.commit_us {
+        text.plain("commit_seconds", "The duration of the last probe's flush and its wait for copies; it rises while commits wait.", commit_us as f64 / 1e6);
+    }
     if let Some(age_ms) = node.oldest_transaction_ms {
         text.plain(
             "oldest_transaction_age_seconds",
@@ -428,7 +431,7 @@ mod tests {
         report.clock = fixture::odd_clock().clock;
         report.edges = fixture::odd_clock().edges;
         (report.node.behind_ms, report.node.oldest_transaction_ms) = (Some(0), Some(0));
-        report.node.flush_us = Some(0);
+        (report.node.flush_us, report.node.commit_us) = (Some(0), Some(0));
         report.node.wal_disk = Some(DiskFacts {
             total_bytes: 2,
             free_bytes: 1,

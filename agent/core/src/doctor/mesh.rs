@@ -23,9 +23,6 @@ const ARCHIVE_SLACK: Duration = Duration::from_secs(45);
 /// The number of conflicts a day from which a table needs one writer.
 const CONFLICTS_MAX: u64 = 10;
 
-/// Certificates are renewed long before, so one with fewer days left is not being renewed.
-const CERTIFICATE_DAYS_MIN: i64 = 7;
-
 /// Prometheus scrapes more often.
 const SCRAPE_AGE_MAX: Duration = Duration::from_secs(600);
 
@@ -141,6 +138,7 @@ fn check_of(finding: &Finding) -> &'static str {
             | Code::TransactionRetainsWal,
         ) => "disk",
         Some(Code::ArchiveFailing | Code::WalDiscarded) => "backups",
+        Some(Code::CertificateExpires) => "certificates",
         _ if finding.code.starts_with("backup_") => "backups",
         _ if finding.code.starts_with("clock") => "clocks",
         _ if finding.code.starts_with("slot_") => "slots",
@@ -342,7 +340,7 @@ impl MeshFacts<'_> {
     }
 
     fn check_certificates(&self) -> Vec<CheckLine> {
-        let mut check = Check::new("certificates");
+        let mut check = self.start_check("certificates");
         let Some(expires) = self.report.node.certificate_expires else {
             check.warn(
                 "this node has no certificate yet",
@@ -352,18 +350,6 @@ impl MeshFacts<'_> {
         };
         let days = expires.0.saturating_sub(self.report.answered_by.at.0) / DAY_MS;
         let state = format!("this node's certificate is valid for {} days", days.max(0));
-        if days < CERTIFICATE_DAYS_MIN {
-            let severity = if days < 1 {
-                Health::Critical
-            } else {
-                Health::Degraded
-            };
-            check.add(
-                severity,
-                format!("{state}, and has not been renewed"),
-                "pgaa-agent cluster rotate-keys --routine",
-            );
-        }
         check.or_ok(state)
     }
 

@@ -10,21 +10,24 @@ use std::time::Duration;
 /// A healthy server completes its probes at shorter intervals.
 const GAP_MAX: Duration = Duration::from_millis(2500);
 
-/// A flush is slow if it takes this long, and so many times as long as on a healthy server.
+/// A commit is slow if it takes this long, and so many times as long as on a healthy server.
 const SLOW_FLUSH: Duration = Duration::from_millis(100);
 const SLOW_FACTOR: u32 = 10;
+
+/// A probe waits less for its copies, so one that takes longer waits for its flush.
+const COPIES_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// A server that writes more WAL is busy, whatever its flushes take.
 const BUSY_BYTES_PER_MS: u64 = 1000;
 
-/// How long a disk may be slow. Other nodes wait longer, so that a home can hand over by itself.
+/// How long a server may be slow. Other nodes wait longer, so that a home can hand over by itself.
 const SLOW_OWN_MAX: Duration = Duration::from_secs(30);
 const SLOW_OTHER_MAX: Duration = Duration::from_secs(40);
 
 /// How long a sickness counts against a candidate, and a home's doubles the limits for its successors.
 const REMEMBERED: Duration = Duration::from_secs(600);
 
-/// The first three are the steps of a probe, in their order.
+/// The first four are the steps of a probe, in their order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Sickness {
     /// The server doesn't answer.
@@ -33,8 +36,14 @@ pub enum Sickness {
     Link,
     /// It completes no flush.
     Disk,
-    /// Its flushes are far slower than those of other servers.
-    SlowDisk,
+    /// Its commits get no copies, because its WAL senders stand still.
+    Senders,
+    /// It admits no new sessions. Only its own agent sees that.
+    Closed,
+    /// Commits that fit into existing pages succeed, but no table can grow. Only its own agent sees that.
+    DiskFull,
+    /// Its commits are far slower than those of other servers.
+    Slow,
     /// Load balancers can't find it, because its agent is down.
     NoAgent,
 }
@@ -43,7 +52,21 @@ impl Sickness {
     /// Is it useless to wait for its stream?
     #[must_use]
     pub fn is_stall(self) -> bool {
-        self <= Sickness::Disk
+        self <= Sickness::Senders
+    }
+
+    /// The cause, as the node itself gives it to load balancers.
+    #[must_use]
+    pub fn in_words(self) -> &'static str {
+        match self {
+            Sickness::Silent | Sickness::Link => "PostgreSQL doesn't answer",
+            Sickness::Disk => "its disk completes no write",
+            Sickness::Senders => "its WAL senders stand still",
+            Sickness::Closed => "PostgreSQL accepts no new connections",
+            Sickness::DiskFull => "its disk is full",
+            Sickness::Slow => "its commits are far slower than those of the others",
+            Sickness::NoAgent => "its agent is down",
+        }
     }
 }
 
@@ -54,6 +77,14 @@ pub struct Sample {
     pub flush: Duration,
     /// The server's position in its WAL.
     pub wal: u64,
+    /// The duration of the flush and of the wait for copies.
+    pub commit: Duration,
+    /// Have the copies confirmed it in that time?
+    pub is_copied: bool,
+    /// Changes whenever its WAL senders run. `None` unless the commit waits for them.
+    pub senders: Option<i64>,
+    /// Do long statements of applications explain a slow commit?
+    pub is_busy: bool,
 }
 
 #[derive(Debug, Default)]
@@ -63,7 +94,11 @@ struct Probes {
     last: Option<(Sample, Mono)>,
     /// Since when probes have completed without a gap.
     steady_since: Mono,
-    /// Rises while flushes are slow, and falls while they aren't.
+    uncopied_since: Option<Mono>,
+    senders_still_since: Option<Mono>,
+    /// The time that the last probe has spent on the link, and the shortest such time, which distance explains.
+    link: Option<(Duration, Duration)>,
+    /// Rises while commits are slow, and falls while they aren't.
     slow_for: Duration,
     sick_at: Option<Mono>,
 }
@@ -120,23 +155,66 @@ impl ServerHealth {
             .filter_map(|it| Some(it.last?.0.flush))
             .min();
         let slow_max = SLOW_OTHER_MAX * self.patience(node) + SLOW_OWN_MAX / 2;
+        // The wait for copies counts only as far as this node's link explains it: slow copies would delay any home.
+        let own_delay = if node == self.me {
+            sample.commit.min(sample.flush + self.own_link_delay(now))
+        } else {
+            sample.flush
+        };
         let probes = self.servers.entry(node).or_default();
         let (before, at) = probes.last.replace((sample, now)).unwrap_or((sample, now));
         let gap = now.since(at);
-        probes.pending = None;
+        let began = probes.pending.take().map_or(now, |(_, since)| since);
+        let link = now.since(began).saturating_sub(sample.commit);
+        probes.link = Some((
+            link,
+            probes.link.map_or(link, |(_, shortest)| shortest.min(link)),
+        ));
+        probes.uncopied_since = probes
+            .uncopied_since
+            .or(Some(began))
+            .filter(|_| !sample.is_copied);
+        let still_since = probes
+            .senders_still_since
+            .filter(|_| sample.senders == before.senders);
+        probes.senders_still_since = sample.senders.and(still_since.or(Some(began)));
         if gap.is_zero() || gap > GAP_MAX {
             probes.steady_since = now;
         }
 
-        let is_busy =
-            u128::from(sample.wal.saturating_sub(before.wal) / BUSY_BYTES_PER_MS) > gap.as_millis();
-        probes.slow_for = if !is_busy
-            && usual.is_some_and(|it| sample.flush >= SLOW_FLUSH.max(it * SLOW_FACTOR))
-        {
-            (probes.slow_for + gap.min(GAP_MAX)).min(slow_max)
-        } else {
-            probes.slow_for.saturating_sub(gap)
-        };
+        let is_busy = sample.is_busy
+            || u128::from(sample.wal.saturating_sub(before.wal) / BUSY_BYTES_PER_MS)
+                > gap.as_millis();
+        probes.slow_for =
+            if !is_busy && usual.is_some_and(|it| own_delay >= SLOW_FLUSH.max(it * SLOW_FACTOR)) {
+                (probes.slow_for + gap.min(GAP_MAX)).min(slow_max)
+            } else {
+                probes.slow_for.saturating_sub(gap)
+            };
+    }
+
+    /// The unusual delay that the links to all other servers have in common. One link alone doesn't tell which end is at fault.
+    fn own_link_delay(&self, now: Mono) -> Duration {
+        let others = self.servers.iter().filter(|(node, _)| **node != self.me);
+        let delays: Vec<Duration> = others
+            .filter_map(|(_, it)| {
+                let (last, shortest) = it.link?;
+                let waited = it
+                    .pending
+                    .filter(|(step, _)| *step <= Sickness::Link)
+                    .map(|(_, since)| now.since(since));
+                Some(
+                    last.max(waited.unwrap_or_default())
+                        .saturating_sub(shortest),
+                )
+            })
+            .collect();
+        delays
+            .iter()
+            .copied()
+            .min()
+            .filter(|_| delays.len() > 1)
+            .unwrap_or_default()
     }
 
     /// Call it regularly. Returns the sick servers.
@@ -182,16 +260,20 @@ impl ServerHealth {
     pub fn sickness(&self, node: NodeId, now: Mono) -> Option<(Sickness, Duration)> {
         let (probes, patience) = (self.servers.get(&node)?, self.patience(node));
         let compared_since = self.references(node, now).map(|it| it.steady_since).min()?;
-        let stall = probes.pending.filter(|(_, since)| {
-            now.since(compared_since.max(*since)) >= self.stall_max * patience
-        });
+        let mut stalls = probes.pending.into_iter().chain(
+            probes
+                .senders_still_since
+                .map(|since| (Sickness::Senders, since)),
+        );
+        let stall = stalls
+            .find(|(_, since)| now.since(compared_since.max(*since)) >= self.stall_max * patience);
         let slow_max = if node == self.me {
             SLOW_OWN_MAX
         } else {
             SLOW_OTHER_MAX
         };
-        let slow = (probes.slow_for >= slow_max * patience)
-            .then_some((Sickness::SlowDisk, probes.slow_for));
+        let slow =
+            (probes.slow_for >= slow_max * patience).then_some((Sickness::Slow, probes.slow_for));
         stall
             .map(|(sickness, since)| (sickness, now.since(since)))
             .or(slow)
@@ -215,8 +297,18 @@ impl ServerHealth {
             .filter(|(step, _)| *step == Sickness::Disk)
             .map(|(_, since)| now.since(since));
         waited
-            .filter(|it| *it > SLOW_FLUSH)
+            .filter(|it| *it > COPIES_WAIT_MAX)
             .max(probes.last.map(|(it, _)| it.flush))
+    }
+
+    /// The duration of a server's last commit with its copies, or the time for which none has got them promptly.
+    #[must_use]
+    pub fn commit_time(&self, node: NodeId, now: Mono) -> Option<Duration> {
+        let probes = self.servers.get(&node)?;
+        let waited = probes.uncopied_since.map(|since| now.since(since));
+        waited
+            .max(probes.last.map(|(it, _)| it.commit))
+            .max(self.flush_time(node, now))
     }
 
     /// A server that doesn't answer at all has other findings.
@@ -230,7 +322,9 @@ impl ServerHealth {
         let (sickness, time) = self.sickness(node, now).or(hung)?;
         let (seconds, check_disk) = (time.as_secs(), "check its volume: iostat -x 1; dmesg");
         let (text, command) = match sickness {
-            Sickness::Silent | Sickness::NoAgent => return None,
+            Sickness::Silent | Sickness::Closed | Sickness::DiskFull | Sickness::NoAgent => {
+                return None;
+            }
             Sickness::Link => (
                 format!("only small packets have passed to or from {name} for {seconds} s"),
                 "check the MTU of its network",
@@ -240,7 +334,15 @@ impl ServerHealth {
                 check_disk,
             ),
 
-            Sickness::SlowDisk => (
+            Sickness::Senders => (
+                format!("{name}'s WAL senders have stood still for {seconds} s"),
+                "pgaa-agent node restart",
+            ),
+            Sickness::Slow if self.flush_time(node, now)? < SLOW_FLUSH => (
+                format!("{name}'s commits are far slower than those of the others"),
+                "check its network link, its processors and its volume",
+            ),
+            Sickness::Slow => (
                 format!(
                     "{name}'s disk is far slower than the others: a flush takes {} ms",
                     self.flush_time(node, now)?.as_millis()
@@ -306,6 +408,9 @@ mod tests {
                             Sample {
                                 flush: Duration::from_millis(ms),
                                 wal: now.0 * bytes_per_ms,
+                                commit: Duration::from_millis(ms),
+                                is_copied: true,
+                                ..Sample::default()
                             },
                             *now,
                         );
@@ -332,9 +437,51 @@ mod tests {
         assert_eq!(Story::new().run(100, [1, 300, 1], 20_000), None);
         assert_eq!(Story::new().run(100, [200, 300, 200], 0), None);
         assert_eq!(Story::new().run(25, [1, 300, 1], 0), None);
+        assert_eq!(Story::new().run(45, [1, 300, 1], 0), Some(Sickness::Slow));
+    }
+
+    /// The first node's verdict on itself after 40 s of these samples, while its probes spend so long on the links to the others.
+    fn own_verdict(links_ms: [u64; 2], own: impl Fn(u64) -> Sample) -> Option<Sickness> {
+        let Story(mut health, mut now, _) = Story::new();
+        for second in 0..40 {
+            now.0 += 1000;
+            for (node, ms) in NODES[1..].iter().zip(links_ms) {
+                health.note_step(*node, Sickness::Disk, Mono(now.0 - ms));
+                health.note_sample(*node, Sample::default(), now);
+            }
+            health.note_sample(NODES[0], own(second), now);
+        }
+        health.sickness(NODES[0], now).map(|it| it.0)
+    }
+
+    #[test]
+    fn late_copies_count_only_if_this_node_is_at_fault() {
+        let late = Sample {
+            commit: Duration::from_millis(500),
+            ..Sample::default()
+        };
+        assert_eq!(own_verdict([0, 400], |_| late), None);
+        assert_eq!(own_verdict([400, 400], |_| late), Some(Sickness::Slow));
         assert_eq!(
-            Story::new().run(45, [1, 300, 1], 0),
-            Some(Sickness::SlowDisk)
+            own_verdict([400, 400], |_| Sample {
+                is_busy: true,
+                ..late
+            }),
+            None
+        );
+        assert_eq!(
+            own_verdict([0, 0], |second| Sample {
+                senders: Some(second.cast_signed()),
+                ..late
+            }),
+            None
+        );
+        assert_eq!(
+            own_verdict([0, 0], |_| Sample {
+                senders: Some(1),
+                ..late
+            }),
+            Some(Sickness::Senders)
         );
     }
 

@@ -11,6 +11,8 @@ pub struct StorageFacts {
     pub slot_limit_bytes: Option<u64>,
     /// Pages of the mesh's database that were read with a wrong checksum.
     pub checksum_failures: u64,
+    /// The database with the oldest unfrozen transaction or multixact ID, and that ID's age.
+    pub oldest_id: Option<(String, u64)>,
     /// Users' logical slots from before this node was resynchronised.
     pub stale_slots: Vec<String>,
 }

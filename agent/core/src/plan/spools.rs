@@ -88,6 +88,8 @@ pub(super) fn backlog_finding(name: &str, spool: SpoolReport) -> Finding {
 }
 
 pub(super) fn add_findings(view: &View<'_>, inbound: &Inbound<'_>, plan: &mut Plan) {
+    let durability = view.inputs.policy.durability;
+    let bytes_max = u64::from(durability.spool_mb) << 20;
     for (provider, (_, facts)) in &inbound.subscriptions {
         let (name, receiver) = (view.roster.name_of(*provider), facts.order.receiver);
         if receiver.is_full {
@@ -98,9 +100,21 @@ pub(super) fn add_findings(view: &View<'_>, inbound: &Inbound<'_>, plan: &mut Pl
                 command: "free space in the data directory, or raise durability.spool_mb".to_owned(),
                 subject: Subject::peers([&name]),
             });
+        } else if durability.copies > 1 && receiver.unread_bytes > bytes_max / 2 {
+            plan.findings.push(Finding {
+                severity: Health::Degraded,
+                code: FindingCode::SpoolFilling.into(),
+                text: format!(
+                    "{} of changes from {name} wait to be applied; at {} this node stops confirming its commits",
+                    format_size(receiver.unread_bytes),
+                    format_size(bytes_max)
+                ),
+                command: "resolve what delays them, or raise durability.spool_mb".to_owned(),
+                subject: Subject::peers([&name]),
+            });
         } else if receiver.is_bypassed {
             plan.findings.push(Finding {
-                severity: if view.inputs.policy.durability.copies > 1 { Health::Degraded } else { Health::Ok },
+                severity: if durability.copies > 1 { Health::Degraded } else { Health::Ok },
                 code: FindingCode::ReceiverMissing.into(),
                 text: format!("no receiver could be started for {name}, so its changes are confirmed only once they are applied"),
                 command: "raise max_worker_processes, then pgaa-agent node restart".to_owned(),

@@ -9,6 +9,7 @@
 //! 4. [`note_outcome`], then [`requeue_after`].
 
 pub mod idle;
+mod limits;
 pub mod publish;
 pub mod report;
 pub mod sweep;

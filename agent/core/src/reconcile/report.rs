@@ -60,6 +60,8 @@ pub struct StatusInputs {
     pub oldest_transaction_ms: Option<u64>,
     /// See [`LocalReport::flush_us`].
     pub flush_us: Option<u64>,
+    /// See [`LocalReport::commit_us`].
+    pub commit_us: Option<u64>,
     /// Where applications write that write to one node at a time.
     pub home: HomeReport,
     /// How many nodes have a commit before it returns, where more than one should.
@@ -92,6 +94,15 @@ pub fn build_report(inputs: &Inputs<'_>, plan: &Plan, mut around: StatusInputs) 
             .and_then(DurabilityReport::finding),
     );
     findings.extend(around.flow.finding());
+    let certificate = around
+        .certificate_expires
+        .filter(|_| inputs.lifecycle.stage == crate::cluster::lifecycle::Stage::Ready);
+    findings.extend(
+        certificate.and_then(|it| super::limits::certificate_finding(it, around.answered_by.at)),
+    );
+    findings.extend(
+        postgres.and_then(|it| super::limits::wraparound_finding(it.storage.oldest_id.as_ref()?)),
+    );
     findings.extend(shared::of_members(&findings, &everyone));
     let is_witness = |row: &MemberReport| inputs.roster.is_some_and(|it| it.is_witness(row.node));
     let (witnesses, members): (Vec<_>, Vec<_>) = everyone.into_iter().partition(is_witness);
@@ -174,6 +185,7 @@ fn local_row(inputs: &Inputs<'_>, around: &StatusInputs) -> LocalReport {
         wal_disk: inputs.observed.wal_disk.known().copied(),
         oldest_transaction_ms: around.oldest_transaction_ms,
         flush_us: around.flush_us,
+        commit_us: around.commit_us,
     }
 }
 

@@ -182,6 +182,9 @@ pub struct LocalReport {
     /// The duration of the last probe's WAL flush, or of the one that is still waiting.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub flush_us: Option<u64>,
+    /// The same with its wait for copies.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub commit_us: Option<u64>,
 }
 
 /// The nodes for applications that write to one node at a time, as far as this node can tell.

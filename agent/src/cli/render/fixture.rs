@@ -177,6 +177,7 @@ pub fn mesh() -> StatusReport {
             wal_disk: None,
             oldest_transaction_ms: None,
             flush_us: None,
+            commit_us: None,
             drifts: vec![SettingDrift {
                 name: "max_worker_processes".into(),
                 value: "8".into(),
@@ -280,6 +281,7 @@ fn local() -> LocalReport {
         wal_disk: None,
         oldest_transaction_ms: None,
         flush_us: None,
+        commit_us: None,
     }
 }
 

@@ -70,7 +70,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         KeyKind::Integer { min: 0, max: 3_600 },
         Default::Integer(3),
         "3",
-        "How long a server's disk or link may stall before it counts as sick, in seconds, and at least 3. A sick home \
+        "How long a server's disk, link or WAL senders may stall before it counts as sick, in seconds, and at least 3. A sick home \
          is replaced. 0 turns the probes off.",
     ),
     define_key(

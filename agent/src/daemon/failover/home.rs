@@ -5,10 +5,12 @@ use super::sickness::sickness_of;
 use crate::daemon::state::context::FailoverContext;
 use crate::events::EventKind;
 use pgaa_core::cluster::record::{HomeAnnouncement, NodeRecord};
+use pgaa_core::cluster::roster::Roster;
 use pgaa_core::cluster::state::NodeState;
 use pgaa_core::failover::home::{HomeCandidate, HomePace, HomeVacancy, Writable, decide_home};
 use pgaa_core::failover::home_lease::Readiness;
 use pgaa_core::failover::sickness::Sickness;
+use pgaa_core::finding::FindingCode;
 use pgaa_core::ids::NodeId;
 use pgaa_core::plan::{Inputs, clock, state_of};
 use pgaa_core::replication::stragglers::is_left_behind;
@@ -114,13 +116,11 @@ fn apply_lease(
     announcement: HomeAnnouncement,
 ) -> (HomeAnnouncement, HomeReport) {
     // Missing copies are no reason to hand over: a successor would have to confirm the same commits.
-    node.home_lease.set_readiness(
-        if takes_writes(inputs) && !is_disk_full(node) && !admits_nobody(node) {
-            Readiness::Able
-        } else {
-            Readiness::Unable
-        },
-    );
+    node.home_lease.set_readiness(if takes_writes(inputs) {
+        Readiness::Able
+    } else {
+        Readiness::Unable
+    });
     let mesh = node.home_lease.view().0.home;
     let record = |home: &NodeId| inputs.roster?.records.get(home);
     let site =
@@ -151,42 +151,30 @@ pub fn unready_reason(node: &FailoverContext) -> Option<String> {
             .filter(|report| report.blocks_commits())?;
         Some(format!("durability.strict: {}", blocked.in_words()))
     };
-    let closed = || admits_nobody(node).then(|| "PostgreSQL accepts no new connections".to_owned());
-    // Only the lease takes applications away from its holder: they have nowhere else to go.
-    let is_holder = node.home_lease.view().0.home == Some(node.id());
     let answering = node
         .failover
         .answers
         .recent(node.clocks.mono(), HomePace::SLOW.answer_age_max);
-    let sick = match sickness_of(node, node.id()) {
-        _ if is_holder => None,
-        Some(Sickness::Disk) => Some("its disk completes no write"),
-        Some(Sickness::SlowDisk) => Some("its disk is far slower than the others"),
-        _ => (node
-            .cluster
-            .with_roster(|roster| is_left_behind(roster, node.id(), &answering))
-            == Some(true))
-        .then_some("it can't keep up with the others"),
+    let in_roster = |test: &dyn Fn(&Roster) -> bool| node.cluster.with_roster(test) == Some(true);
+    let has_room = |it: &NodeRecord| {
+        answering.contains(&it.node)
+            && it.home.able
+            && !it
+                .findings
+                .iter()
+                .any(|it| it.code.known() == Some(FindingCode::DiskFull))
     };
-    draining
-        .or_else(blocked)
-        .or_else(closed)
-        .or(sick.map(str::to_owned))
-}
-
-fn admits_nobody(node: &FailoverContext) -> bool {
-    node.failover
-        .refusal()
-        .is_some_and(|it| it.needs_failover())
-}
-
-/// Heartbeats still commit then, because they fit into existing pages, but no table can grow.
-pub(super) fn is_disk_full(node: &FailoverContext) -> bool {
-    const FREE_BYTES_MIN: u64 = 1 << 20;
-    let disk = nix::sys::statvfs::statvfs(&node.settings.postgres.data_dir.join("base"));
-    disk.is_ok_and(|disk| {
-        disk.blocks_available().saturating_mul(disk.fragment_size()) < FREE_BYTES_MIN
-    })
+    let sick = match sickness_of(node, node.id()) {
+        Some(Sickness::Closed) => Some(Sickness::Closed.in_words()),
+        // Only the lease takes applications away from its holder: they have nowhere else to go.
+        _ if node.home_lease.view().0.home == Some(node.id()) => None,
+        // Disks of one size fill up together, and can still be read.
+        Some(Sickness::DiskFull) if !in_roster(&|it| it.records.values().any(has_room)) => None,
+        Some(sickness) => Some(sickness.in_words()),
+        None => in_roster(&|it| is_left_behind(it, node.id(), &answering))
+            .then_some("it can't keep up with the others"),
+    };
+    draining.or_else(blocked).or(sick.map(str::to_owned))
 }
 
 fn takes_writes(inputs: &Inputs<'_>) -> bool {

@@ -158,12 +158,38 @@ async fn probe(
     Ok((connection, sample))
 }
 
+/// Why applications can't commit here. The lease, the advisory home and the answers to load balancers all rest on it.
+fn own_sickness(node: &FailoverContext) -> Option<Sickness> {
+    const FREE_BYTES_MIN: u64 = 1 << 20;
+    let disk = nix::sys::statvfs::statvfs(&node.settings.postgres.data_dir.join("base"));
+    let is_full = disk
+        .is_ok_and(|it| it.blocks_available().saturating_mul(it.fragment_size()) < FREE_BYTES_MIN);
+    let is_closed = node
+        .failover
+        .refusal()
+        .is_some_and(|it| it.needs_failover());
+    // The loop notices a server that doesn't answer at all.
+    let probed = node
+        .failover
+        .health
+        .lock()
+        .sickness(node.id(), node.clocks.mono())
+        .map(|it| it.0)
+        .filter(|it| *it >= Sickness::Disk);
+    is_full
+        .then_some(Sickness::DiskFull)
+        .or(is_closed.then_some(Sickness::Closed))
+        .or(probed)
+}
+
 /// What is wrong with a member, or with this node.
 pub fn sickness_of(node: &FailoverContext, member: NodeId) -> Option<Sickness> {
+    if member == node.id() {
+        return own_sickness(node);
+    }
     let now = node.clocks.mono();
     let is_unroutable = || {
-        member != node.id()
-            && node.settings.network.probes.is_some()
+        node.settings.network.probes.is_some()
             && !node.settings.stall_timeout.is_zero()
             && now.since(Mono(0)) > AGENT_DOWN_MAX
             && !node

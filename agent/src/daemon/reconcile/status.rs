@@ -9,14 +9,16 @@ use crate::daemon::{join, schema};
 use pgaa_core::cluster::lifecycle::Stage;
 use pgaa_core::cluster::state::NodeState;
 use pgaa_core::conflicts::undecided::UndecidedConflict;
+use pgaa_core::failover::sickness::ServerHealth;
 use pgaa_core::finding::{Finding, FindingCode, Health, Subject, WaitingOn};
 use pgaa_core::founding::FoundingStage;
 use pgaa_core::ids::NodeId;
 use pgaa_core::reconcile::report::StatusInputs;
 use pgaa_core::status::{AnsweredBy, FoundingReport, HomeReport, StatusReport};
 use pgaa_core::text::count_noun;
-use pgaa_core::time::{Now, Wall};
+use pgaa_core::time::{Mono, Now, Wall};
 use pgaa_core::wal_guard::format_size;
+use std::time::Duration;
 
 /// Collects it.
 #[must_use]
@@ -72,20 +74,23 @@ pub fn status_inputs(node: &DaemonContext, now: Now, since: Wall) -> StatusInput
         conflicts: node.for_conflicts.conflicts.report().clone(),
         withheld: home::unready_reason(&node.for_failover),
         oldest_transaction_ms: *node.for_health.health.oldest_transaction_ms.lock(),
-        flush_us: flush_us(node),
+        flush_us: probed_us(node, ServerHealth::flush_time),
+        commit_us: probed_us(node, ServerHealth::commit_time),
         home: HomeReport::default(),
         durability: node.for_failover.failover.durability().clone(),
         flow: node.for_failover.failover.flow().0.clone(),
     }
 }
 
-fn flush_us(node: &DaemonContext) -> Option<u64> {
-    let time = node
-        .for_failover
-        .failover
-        .health
-        .lock()
-        .flush_time(node.id(), node.clocks.mono())?;
+fn probed_us(
+    node: &DaemonContext,
+    read: fn(&ServerHealth, NodeId, Mono) -> Option<Duration>,
+) -> Option<u64> {
+    let time = read(
+        &node.for_failover.failover.health.lock(),
+        node.id(),
+        node.clocks.mono(),
+    )?;
     time.as_micros().try_into().ok()
 }
 

@@ -176,6 +176,7 @@ pub(super) fn first_report(
         withheld: None,
         oldest_transaction_ms: None,
         flush_us: None,
+        commit_us: None,
         home: HomeReport::default(),
         durability: None,
         flow: pgaa_core::replication::flow::FlowReport::default(),

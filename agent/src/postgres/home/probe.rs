@@ -17,7 +17,9 @@ impl HomeConnection {
         self.value(&format!("SELECT '{:LARGE_BYTES$}'", "")).await?;
         on_step(Sickness::Disk);
         let found = self.value(sql!("probe").text).await?;
-        let Ok((flush_us, wal)) = serde_json::from_str(&found) else {
+        let Ok((flush_us, commit_us, is_copied, wal, senders, is_busy)) =
+            serde_json::from_str(&found)
+        else {
             return Err(SourceError::Unexpected {
                 who: "a probed server",
                 found,
@@ -25,7 +27,11 @@ impl HomeConnection {
         };
         Ok(Sample {
             flush: Duration::from_micros(flush_us),
+            commit: Duration::from_micros(commit_us),
+            is_copied,
             wal,
+            senders,
+            is_busy,
         })
     }
 }

@@ -29,4 +29,9 @@ SELECT pg_catalog.json_build_object(
     'slot_limit_bytes', nullif(pg_catalog.pg_size_bytes(pg_catalog.current_setting('max_slot_wal_keep_size')), -1),
     'checksum_failures', (SELECT coalesce(pg_catalog.pg_stat_get_db_checksum_failures(d.oid), 0)
                             FROM pg_catalog.pg_database AS d WHERE d.datname = pg_catalog.current_database()),
+    'oldest_id', (SELECT pg_catalog.json_build_array(d.datname, o.ids)
+                    FROM pg_catalog.pg_database AS d,
+                         LATERAL (SELECT greatest(pg_catalog.age(d.datfrozenxid), pg_catalog.mxid_age(d.datminmxid), 0)) AS o(ids)
+                   -- An interrupted DROP DATABASE leaves this limit, and such a database doesn't count.
+                   WHERE d.datconnlimit <> -2 ORDER BY o.ids DESC LIMIT 1),
     'stale_slots', ARRAY(SELECT s.name FROM pgaa.stale_slot AS s JOIN pg_catalog.pg_replication_slots AS r ON r.slot_name = s.name ORDER BY 1))

@@ -88,6 +88,8 @@ fn generic_summary(code: FindingCode) -> Option<&'static str> {
         | Code::MemberLeftBehind
         | Code::NodeSick
         | Code::PagesDamaged
+        | Code::CertificateExpires
+        | Code::SpoolFilling
         | Code::EdgeDown
         | Code::EdgeMissing
         | Code::EdgeRelayed
@@ -119,6 +121,7 @@ fn generic_summary(code: FindingCode) -> Option<&'static str> {
         | Code::SchemaRefused
         | Code::SenderBlocked
         | Code::SequenceEnds
+        | Code::WraparoundNear
         | Code::SlotAlarm
         | Code::SlotRecreated
         | Code::SlotRetains

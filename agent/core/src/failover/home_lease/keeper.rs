@@ -258,6 +258,8 @@ async fn serve_term(
         // A member that has voted in a failed election can't renew an earlier term.
         None if polled.highest_term() > lease.term => {
             close_term(host, lease.term).await?;
+            // Otherwise that election may be under way, and a higher term would make it fail.
+            lease.has_majority.then_some(())?;
             let released = Vote {
                 term: lease.term,
                 home: Some(me),

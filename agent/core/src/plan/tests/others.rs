@@ -37,6 +37,7 @@ fn status(world: &World) -> StatusReport {
         withheld: None,
         oldest_transaction_ms: None,
         flush_us: None,
+        commit_us: None,
         home: Default::default(),
         durability: None,
         flow: crate::replication::flow::FlowReport::default(),

@@ -1,7 +1,7 @@
 //! This node as the protocol in `pgaa_core::failover::home_lease` sees it. Makes no choices.
 
 use crate::config::{NetworkProfile, WriteMode};
-use crate::daemon::failover::{home::is_disk_full, pings, sickness::sickness_of};
+use crate::daemon::failover::{pings, sickness::sickness_of};
 use crate::daemon::local::providers;
 use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::context::FailoverContext;
@@ -186,9 +186,9 @@ impl HomeLeaseHost for LeaseHost<'_> {
     fn readiness(&self) -> Readiness {
         match self.sickness(self.me()) {
             _ if self.node.failover.draining().is_some() => Readiness::Retiring,
-            Some(Sickness::SlowDisk) => Readiness::Retiring,
-            Some(Sickness::Disk) => Readiness::Unable,
-            _ => self.node.home_lease.readiness(),
+            Some(Sickness::Slow) => Readiness::Retiring,
+            Some(_) => Readiness::Unable,
+            None => self.node.home_lease.readiness(),
         }
     }
 
@@ -350,7 +350,7 @@ impl HomeLeaseHost for LeaseHost<'_> {
             // Its streams may have stopped, and it takes no writes.
             return Some((Lsn::default(), "{}".to_owned()));
         }
-        if is_disk_full(self.node) {
+        if self.sickness(self.me()) == Some(Sickness::DiskFull) {
             // Its streams may have stopped too. As after a crash, the next home has what any other member has.
             let sequences = self.node.postgres.home.sequence_values().await;
             return Some((Lsn::default(), ok_or_log("reading sequences", sequences)?));

@@ -1,2 +1,2 @@
--- See pgaa.probe_flush().
-SELECT pgaa.probe_flush()
+-- See pgaa.probe_commit().
+SELECT pgaa.probe_commit()
