@@ -79,7 +79,7 @@ help:
 	@echo "make install-test the package and the container image on a clean Debian 12 and 13, and cargo install (root)"
 	@echo "make kubernetes-test the Helm chart on real clusters, under load (root, micromamba)"
 	@echo "make compose-test the image and the Compose file with Podman; FROM_SOURCE=1 compiles the image (root)"
-	@echo "make bench        replication, formation, joins, verify and more, as ratios in one run (root)"
+	@echo "make bench        replication, formation, joins, verify and more, as ratios in one run; PARTS=faults selects (root)"
 	@echo "make fuzz         each fuzz target for FUZZ_SECONDS (nightly Rust)"
 
 test:
@@ -213,11 +213,11 @@ demo:
 	$(TARGET)/debug/pgaa-agent demo
 
 bench:
-	@.ci/install-packages $(TEST_PACKAGES)
+	@.ci/install-packages $(TEST_PACKAGES) etcd-server
 	PGAA_EMBED_MODULES= cargo build --release -p pgaa-agent
 	agent/module/build --output $(TARGET)/release
 	cargo build --workspace --bin pgaa-bench --example slow_disk
-	PGAA_TEST_AGENT=$(abspath $(TARGET))/release/pgaa-agent $(TARGET)/debug/pgaa-bench
+	PGAA_TEST_AGENT=$(abspath $(TARGET))/release/pgaa-agent $(TARGET)/debug/pgaa-bench $(PARTS)
 
 fuzz:
 	@.ci/install-packages $(BUILD_PACKAGES) g++

@@ -8,6 +8,7 @@ mod cold;
 mod conflicts;
 mod copies;
 mod cpu;
+mod faults;
 mod formation;
 mod join;
 mod keyless;
@@ -48,7 +49,7 @@ const NEVER: Duration = Duration::from_secs(120);
 type Measure = fn() -> Result<()>;
 
 /// What can be measured alone. `join` stands for [`JOIN_PARTS`].
-const PARTS: [(&str, Measure); 28] = [
+const PARTS: [(&str, Measure); 29] = [
     ("far", large_join::far),
     ("large", large_join::large),
     ("restore", restore::measure),
@@ -75,6 +76,7 @@ const PARTS: [(&str, Measure); 28] = [
     ("tables-join", tables::measure_join),
     ("waits", waits::measure),
     ("twin", twin::compare),
+    ("faults", faults::compare),
     ("soak", soak::measure),
     ("sixteen", sixteen::measure),
     ("rest", || in_mesh(rest::measure)),
@@ -82,7 +84,7 @@ const PARTS: [(&str, Measure); 28] = [
 ];
 
 /// Each takes up to an hour.
-const ON_REQUEST: [&str; 2] = ["soak", "twin"];
+const ON_REQUEST: [&str; 3] = ["faults", "soak", "twin"];
 
 const JOIN_PARTS: [&str; 4] = ["admission", "copy", "pause", "crossed"];
 

@@ -36,7 +36,16 @@ pub fn compare() -> Result<()> {
             seconds_of(|| twin.load(workload))?
         );
         let before = twin.figures()?;
+        let term = || {
+            anyhow::Ok(
+                twin.mesh()[0]
+                    .sql("select max(term) from pgaa.home_term")?
+                    .parse::<u64>()?,
+            )
+        };
+        let first_term = term()?;
         let peaks = twin.run(workload)?;
+        println!("elections: {}", term()? - first_term);
         let after = twin.figures()?;
         println!(
             "{:<40}{}  mesh / control",

@@ -6,6 +6,8 @@
 pub mod administrator;
 pub mod answers;
 pub mod attack;
+pub mod balancer;
+pub mod cgroup;
 pub mod cluster;
 pub mod command;
 pub mod deadline;
@@ -20,6 +22,7 @@ pub mod release;
 pub mod scenario;
 pub mod server;
 pub mod session;
+pub mod sickness;
 pub mod sites;
 pub mod stale;
 mod template;

@@ -175,10 +175,33 @@ impl Network {
 
     /// Drops a node's packets above this size in both directions, as a wrong MTU does.
     pub fn limit_packets(&self, node: &str, bytes: u32) -> Result<()> {
+        self.drop_packets(node, Some(&format!("meta length > {bytes}")))
+    }
+
+    /// Limits a node's cable to so many bytes a second in each direction, until `None` lifts that.
+    pub fn limit_rate(&self, node: &str, bytes: Option<u32>) -> Result<()> {
+        for (namespace, device) in [
+            (self.namespace(node), "eth0".to_owned()),
+            (self.switch(), cable(node)),
+        ] {
+            let arguments = match bytes {
+                Some(bytes) => format!(
+                    "-n {namespace} qdisc add dev {device} root tbf rate {bytes}bps burst 5k latency 500ms"
+                ),
+                None => format!("-n {namespace} qdisc delete dev {device} root"),
+            };
+            call("tc", &arguments.split(' ').collect::<Vec<_>>())?;
+        }
+        Ok(())
+    }
+
+    /// Drops those of a node's packets that match this expression of nftables, in both directions.
+    pub fn drop_packets(&self, node: &str, matching: Option<&str>) -> Result<()> {
         let chain = |hook: &str, interface: &str| {
-            format!(
-                " chain {hook} {{\n  type filter hook {hook} priority 0;\n  {interface} != \"lo\" meta length > {bytes} drop\n }}\n"
-            )
+            let rule = matching
+                .map(|it| format!("{interface} != \"lo\" {it} drop"))
+                .unwrap_or_default();
+            format!(" chain {hook} {{\n  type filter hook {hook} priority 0;\n  {rule}\n }}\n")
         };
         let chains = chain("input", "iifname") + &chain("output", "oifname");
         nft(

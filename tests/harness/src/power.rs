@@ -120,6 +120,19 @@ impl<'a> Machine<'a> {
         })
     }
 
+    /// The numbers of its disks, such as `7:0`.
+    pub(crate) fn devices(&self) -> Result<Vec<String>> {
+        self.volumes
+            .iter()
+            .map(|it| {
+                Ok(format!(
+                    "{LOOP_MAJOR}:{}",
+                    libc::minor(it.open()?.metadata()?.dev())
+                ))
+            })
+            .collect()
+    }
+
     /// Runs `work` while all writes to its disks block.
     pub fn with_hung_disks(&self, work: impl FnOnce() -> Result<()>) -> Result<()> {
         let outcome = self

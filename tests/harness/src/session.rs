@@ -71,8 +71,14 @@ impl Session {
     /// Gives its statements an hour.
     #[must_use]
     pub fn for_long_statements(self) -> Session {
+        self.with_timeout(Duration::from_secs(3600))
+    }
+
+    /// Sets how long it waits for an answer.
+    #[must_use]
+    pub fn with_timeout(self, statement_max: Duration) -> Session {
         Session {
-            statement_max: Duration::from_secs(3600),
+            statement_max,
             ..self
         }
     }

@@ -8,8 +8,9 @@ use anyhow::{Context, Result, ensure};
 use pgaa_agent::clock::Clocks;
 use pgaa_core::failover::home::HomePace;
 use pgaa_core::time::Mono;
+use pgaa_harness::balancer;
 use pgaa_harness::cluster::Cluster;
-use pgaa_harness::command::{as_server_in, clean, run, server_directory, server_file};
+use pgaa_harness::command::{as_server_in, run, server_directory, server_file};
 use pgaa_harness::node::{APPLICATION, DATABASE, Node};
 use pgaa_harness::process::Daemon;
 use pgaa_harness::scenario::play_unstarted;
@@ -23,8 +24,6 @@ use std::time::Duration;
 use tokio::time::timeout;
 use tokio_postgres::NoTls;
 
-const HAPROXY: &str =
-    include_str!("../../../packaging/usr/share/doc/pgaa-agent/examples/haproxy.cfg");
 const PGBOUNCER: &str =
     include_str!("../../../packaging/usr/share/doc/pgaa-agent/examples/pgbouncer.ini");
 
@@ -129,7 +128,7 @@ fn while_all_write(
         cluster.eventually(seconds(10), "two nodes have each commit", |_| {
             copies(members, 2)
         })?;
-        let _haproxy = haproxy(cluster, host, members)?;
+        let _haproxy = balancer::start_haproxy(balancer::EXAMPLE, host, members)?;
         let _pgbouncer = pgbouncer(cluster, host, members)?;
         let writers = Writers::start(host)?;
         cluster.eventually(seconds(20), "all write through HAProxy", |_| {
@@ -192,35 +191,6 @@ fn home<'a>(nodes: &[&'a Node]) -> Result<&'a Node> {
 fn others<'a>(members: &[&'a Node], than: &Node) -> Vec<&'a Node> {
     let others = members.iter().filter(|node| node.name() != than.name());
     others.copied().collect()
-}
-
-/// The packaged example, with the addresses of these nodes, and a door for the test itself: a Unix socket
-/// works across network namespaces.
-fn haproxy(cluster: &Cluster, host: &Node, members: &[&Node]) -> Result<Daemon> {
-    let doors = host.file("haproxy");
-    server_directory(&doors, 0o755)?;
-    let mut text = HAPROXY.to_owned();
-    for (number, node) in members.iter().enumerate() {
-        let example = format!("10.0.0.1{}:", number + 1);
-        text = text.replace(&example, &format!("{}:", node.address()));
-    }
-    let door = format!(
-        "bind *:5432\n    bind unix@{}/.s.PGSQL.5432 mode 777\n",
-        doors.display()
-    );
-    let text = text.replacen("bind *:5432\n", &door, 1);
-    let file = host.file("haproxy.cfg");
-    server_file(&file, &text, 0o644)?;
-    // It drops its privileges by itself.
-    let mut command = clean("ip");
-    command.args([
-        "netns",
-        "exec",
-        &cluster.net.namespace(host.name()),
-        "haproxy",
-    ]);
-    command.arg("-db").arg("-f").arg(&file);
-    Daemon::spawn("haproxy", &mut command, &host.file("haproxy.log"))
 }
 
 /// The packaged example on the machine of HAProxy, with a role that has a password.

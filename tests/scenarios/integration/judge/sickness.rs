@@ -1,4 +1,4 @@
-//! The judge of sick nodes: while one stalls, commits go on, none that has returned is lost, and no two nodes write at once.
+//! The judge of sick nodes: while one stalls or crawls, commits go on, none that has returned is lost, and no two nodes write at once.
 
 use crate::home::{HOME_MODE, await_home};
 use crate::{RECOVERY_MAX, seconds, spool};
@@ -10,6 +10,7 @@ use pgaa_harness::node::Node;
 use pgaa_harness::power::Machine;
 use pgaa_harness::scenario::play_unstarted;
 use pgaa_harness::session::{Session, sqlstate};
+use pgaa_harness::sickness::Fault;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::thread::{self, sleep};
 use std::time::Duration;
@@ -18,18 +19,14 @@ use std::time::Duration;
 const DRAW: &str = "with next as (update counter set last = last + 1 returning last)
     insert into item select last, repeat('x', 1900) from next returning id";
 
-#[derive(Debug, Clone, Copy)]
-enum Fault {
-    HungDisk,
-    WrongMtu,
-    Frozen,
-}
-
 #[test]
-fn commits_go_on_beside_a_stalled_node() -> Result<()> {
-    super::seeds(0..3)?.try_for_each(|seed| {
-        let fault = [Fault::HungDisk, Fault::WrongMtu, Fault::Frozen][seed as usize % 3];
-        let is_home = seed % 5 != 4;
+fn commits_go_on_beside_a_sick_node() -> Result<()> {
+    let kinds = Fault::ALL.len();
+    super::seeds(0..kinds as u64)?.try_for_each(|seed| {
+        let (fault, is_home) = (
+            Fault::ALL[seed as usize % kinds],
+            seed as usize / kinds % 3 != 1,
+        );
         let outcome = play_unstarted(3, |cluster| run(cluster, fault, is_home));
         println!(
             "seed {seed}: {fault:?}, on the home: {is_home}: {}",
@@ -71,11 +68,30 @@ fn run(cluster: &Cluster, fault: Fault, is_home: bool) -> Result<()> {
             .map(drop)
     };
     let meanwhile = || {
+        if is_home && matches!(fault, Fault::SlowDisk) {
+            cluster.eventually(seconds(60), "the home moves", |_| {
+                healthy
+                    .iter()
+                    .find_map(|it| {
+                        it.application_sql("insert into blocker default values")
+                            .ok()
+                    })
+                    .context("not yet")
+                    .map(drop)
+            })?;
+        }
+        if !fault.is_stall() {
+            // Longer than a stall may last.
+            sleep(seconds(10));
+            return await_commits(10);
+        }
         await_commits(20)?;
         if let Fault::HungDisk = fault {
             let words = format!("{}'s disk has completed no write", victim.name());
             cluster.eventually(seconds(30), "status names the cause", |_| {
-                second.tells("node_sick", &words)
+                second
+                    .tells("node_sick", &words)
+                    .and_then(|()| victim.tells("node_sick", &words))
             })?;
         }
         let writer = await_home(cluster, &healthy)?;
@@ -93,7 +109,7 @@ fn run(cluster: &Cluster, fault: Fault, is_home: bool) -> Result<()> {
     thread::scope(|scope| {
         let clients = all.map(|node| scope.spawn(move || draw(node, drawn, is_over)));
         let outcome = await_commits(80)
-            .and_then(|()| inject(cluster, machine, fault, meanwhile))
+            .and_then(|()| fault.during(cluster, machine, meanwhile))
             .and_then(|()| await_commits(20));
         is_over.store(true, SeqCst);
         clients
@@ -102,6 +118,10 @@ fn run(cluster: &Cluster, fault: Fault, is_home: bool) -> Result<()> {
             .and(outcome)
     })?;
     cluster.await_assembly(RECOVERY_MAX)?;
+    ensure!(
+        fault != Fault::Busy || await_home(cluster, &all)?.name() == home.name(),
+        "a busy node has moved the home"
+    );
     let drawn = drawn.lock();
     await_answer(
         cluster,
@@ -118,21 +138,6 @@ fn run(cluster: &Cluster, fault: Fault, is_home: bool) -> Result<()> {
         "select count(*) = (select last from counter) from item",
         "t",
     )
-}
-
-fn inject(
-    cluster: &Cluster,
-    machine: &Machine,
-    fault: Fault,
-    meanwhile: impl FnOnce() -> Result<()>,
-) -> Result<()> {
-    let node = machine.node;
-    let limit = |bytes| cluster.net.limit_packets(node.name(), bytes);
-    match fault {
-        Fault::HungDisk => machine.with_hung_disks(meanwhile),
-        Fault::WrongMtu => limit(1400).and_then(|()| meanwhile()).and(limit(1 << 30)),
-        Fault::Frozen => node.freeze().and_then(|()| meanwhile()).and(node.thaw()),
-    }
 }
 
 /// Writes to one node whenever that allows it.

@@ -114,7 +114,14 @@ fn start(cluster: &Cluster) -> Result<()> {
     )?;
     plain.sql(PREPARE)?;
     plain.sql(include_str!("generator.sql"))?;
-    [a, b, c].into_iter().try_for_each(administrator::prepare)?;
+    for node in [c, b, a] {
+        if has_one_writer() {
+            cluster.eventually(seconds(60), "the home moves", |_| {
+                node.order(&["home", "move", node.name()]).map(drop)
+            })?;
+        }
+        administrator::prepare(node)?;
+    }
     members(cluster)?[0].sql(PREPARE).map(drop)
 }
 

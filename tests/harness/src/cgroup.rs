@@ -1,0 +1,101 @@
+//! Limits the processors or disks of a node's processes, with control groups of either version.
+
+use crate::node::Node;
+use anyhow::{Context, Result};
+use std::fs;
+use std::path::{Path, PathBuf};
+
+const ROOT: &str = "/sys/fs/cgroup";
+
+/// The limit ends when this is dropped.
+#[derive(Debug)]
+pub struct Limit {
+    group: PathBuf,
+    /// The group of the tests, to which the processes return.
+    own: PathBuf,
+}
+
+fn is_version_2() -> bool {
+    Path::new(ROOT).join("cgroup.controllers").exists()
+}
+
+impl Limit {
+    /// All processes of the node share so much of one core.
+    pub fn processor(node: &Node, percent: u32) -> Result<Limit> {
+        let limit = Limit::create(node, "cpu")?;
+        let file = if is_version_2() {
+            "cpu.max"
+        } else {
+            "cpu.cfs_quota_us"
+        };
+        fs::write(limit.group.join(file), (percent * 1000).to_string())?;
+        Ok(limit)
+    }
+
+    /// They do so many writes a second on each of these devices.
+    pub(crate) fn writes(node: &Node, devices: &[String], rate: u32) -> Result<Limit> {
+        let limit = Limit::create(node, "blkio")?;
+        let (file, key) = if is_version_2() {
+            ("io.max", "wiops=")
+        } else {
+            ("blkio.throttle.write_iops_device", "")
+        };
+        for device in devices {
+            fs::write(limit.group.join(file), format!("{device} {key}{rate}"))?;
+        }
+        Ok(limit)
+    }
+
+    fn create(node: &Node, controller: &str) -> Result<Limit> {
+        let controller = if is_version_2() { "" } else { controller };
+        let groups = fs::read_to_string("/proc/self/cgroup")?;
+        let own = groups.lines().find_map(|line| {
+            let (names, path) = line.split_once(':')?.1.split_once(":/")?;
+            names
+                .split(',')
+                .any(|it| it == controller)
+                .then(|| Path::new(ROOT).join(controller).join(path))
+        });
+        let own = own.context("this machine has no such control group")?;
+        // In version 2 a group with processes can't limit its children.
+        let group = if is_version_2() {
+            Path::new(ROOT)
+        } else {
+            &own
+        }
+        .join(node.namespace());
+        fs::create_dir(&group)?;
+        let limit = Limit { group, own };
+        limit.adopt(node)?;
+        Ok(limit)
+    }
+
+    /// Extends the limit to processes that the tests have started since.
+    pub fn adopt(&self, node: &Node) -> Result<()> {
+        // The second pass finds the children that were forked during the first.
+        (0..2).try_for_each(|_| node.pids().map(|pids| move_processes(&pids, &self.group)))
+    }
+}
+
+fn move_processes(pids: &str, group: &Path) {
+    for pid in pids.lines() {
+        // It may have ended.
+        let _ = fs::write(group.join("cgroup.procs"), pid);
+    }
+}
+
+impl Drop for Limit {
+    fn drop(&mut self) {
+        for _ in 0..1000 {
+            move_processes(
+                &fs::read_to_string(self.group.join("cgroup.procs")).unwrap_or_default(),
+                &self.own,
+            );
+            if fs::remove_dir(&self.group).is_ok() {
+                return;
+            }
+            std::thread::sleep(std::time::Duration::from_millis(10));
+        }
+        eprintln!("the control group {} stays", self.group.display());
+    }
+}
