@@ -153,6 +153,9 @@ create table computed (any_id int generated always as identity primary key, w in
 insert into computed (w, h) select i, i + 1 from generate_series(1, 100) as i;
 update computed set w = h where w % 2 = 0;
 alter table computed add any_later timestamptz default clock_timestamp(), add any_dice float8 default random();
+create function hidden_dice(float8 default random()) returns float8 immutable language sql as 'select $1';
+alter table computed add any_hidden float8 default hidden_dice();
+alter table computed alter any_dice type numeric using hidden_dice();
 insert into computed overriding system value values (-1, 2, 3);
 
 -- unique values that change hands, and those with nulls

@@ -1,5 +1,20 @@
 -- Sends values of new or rewritten columns that other nodes can't compute.
 
+-- The volatility of a stored expression: 'i', 's' or 'v'. The tree omits the default arguments of its functions.
+CREATE OR REPLACE FUNCTION pgaa.volatility_of(tree text) RETURNS text LANGUAGE plpgsql STABLE AS $function$
+BEGIN
+    RETURN (WITH RECURSIVE called(volatility, expression) AS (
+                SELECT 'i' COLLATE "C", tree COLLATE "C"
+                 UNION
+                SELECT f.provolatile::text, f.proargdefaults::text
+                  FROM called AS c
+                 CROSS JOIN LATERAL pg_catalog.regexp_matches(c.expression, ':(?:funcid|opfuncid) ([0-9]+)', 'g') AS m(found)
+                  JOIN pg_catalog.pg_proc AS f ON f.oid = m.found[1]::pg_catalog.oid)
+            SELECT pg_catalog.max(greatest(c.volatility, CASE WHEN c.expression ~ 'NEXTVALUEEXPR' THEN 'v' WHEN c.expression ~ 'SQLVALUEFUNCTION' THEN 's' END))
+              FROM called AS c);
+END
+$function$;
+
 -- Values of new columns that would be others on each node, because their default is now(),
 -- gen_random_uuid() or the next value of a sequence: they follow the statement. Where
 -- they are too many, the agents compare them.
@@ -20,7 +35,8 @@ BEGIN
     PERFORM pgaa.remember('values', '');
     IF facts ? 'calls' THEN
         differs := differs OR EXISTS (SELECT FROM pg_catalog.pg_proc AS f
-                                       WHERE f.proname = ANY (pgaa.fact_values(facts, 'calls')::name[]) AND f.provolatile = 'v');
+                                       WHERE f.proname = ANY (pgaa.fact_values(facts, 'calls')::name[])
+                                         AND (f.provolatile = 'v' OR pgaa.volatility_of(f.proargdefaults::pg_catalog.text) <> 'i'));
     END IF;
     IF differs IS NOT TRUE AND NOT facts ? 'added' THEN
         RETURN;
@@ -47,18 +63,9 @@ BEGIN
             SELECT a.attrelid, a.attname, pg_catalog.format_type(a.atttypid, a.atttypmod) AS type,
                    a.attnum = ANY (x.indkey[0:x.indnkeyatts - 1]) AS key, a.attnum,
                    r.retyped OR pg_catalog.age(a.xmin) <= 0 AND (facts -> 'added' ? a.attname::text) IS TRUE
-                   AND a.attgenerated = '' AND (a.attidentity <> ''
-                       OR e.tree ~ 'SQLVALUEFUNCTION|NEXTVALUEEXPR'
-                       OR EXISTS (SELECT FROM pg_catalog.regexp_matches(
-                                         e.tree, ':(?:funcid|opfuncid) ([0-9]+)', 'g') AS m(found)
-                                    JOIN pg_catalog.pg_proc AS f ON f.oid = m.found[1]::pg_catalog.oid
-                                   WHERE f.provolatile <> 'i')) AS new,
+                   AND a.attgenerated = '' AND (a.attidentity <> '' OR pgaa.volatility_of(e.tree) <> 'i') AS new,
                    -- Has each row another value, and not all that of now()?
-                   r.retyped OR a.attidentity <> '' OR e.tree ~ 'NEXTVALUEEXPR'
-                       OR EXISTS (SELECT FROM pg_catalog.regexp_matches(
-                                         e.tree, ':(?:funcid|opfuncid) ([0-9]+)', 'g') AS m(found)
-                                    JOIN pg_catalog.pg_proc AS f ON f.oid = m.found[1]::pg_catalog.oid
-                                   WHERE f.provolatile = 'v') AS varies,
+                   r.retyped OR a.attidentity <> '' OR pgaa.volatility_of(e.tree) = 'v' AS varies,
                    a.attidentity = 'a' AS always,
                    NOT r.retyped AND (a.attidentity <> '' OR e.tree ~ pg_catalog.concat(
                        ':funcid ', 'pg_catalog.nextval(regclass)'::pg_catalog.regprocedure::pg_catalog.oid, ' ')) AS counted
