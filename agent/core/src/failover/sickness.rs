@@ -20,6 +20,11 @@ const COPIES_WAIT_MAX: Duration = Duration::from_secs(1);
 /// A server that writes more WAL is busy, whatever its flushes take.
 const BUSY_BYTES_PER_MS: u64 = 1000;
 
+/// A server that is short of processors answers even trivial queries late. A stall that begins this soon afterwards may last so many
+/// times as long.
+const STARVED_WITHIN: Duration = Duration::from_secs(5);
+const STARVED_FACTOR: u32 = 5;
+
 /// How long a server may be slow. Other nodes wait longer, so that a home can hand over by itself.
 const SLOW_OWN_MAX: Duration = Duration::from_secs(30);
 const SLOW_OTHER_MAX: Duration = Duration::from_secs(40);
@@ -95,6 +100,7 @@ struct Probes {
     /// Since when probes have completed without a gap.
     steady_since: Mono,
     uncopied_since: Option<Mono>,
+    starved_at: Option<Mono>,
     senders_still_since: Option<Mono>,
     /// The time that the last probe has spent on the link, and the shortest such time, which distance explains.
     link: Option<(Duration, Duration)>,
@@ -129,12 +135,15 @@ impl ServerHealth {
 
     /// A probe begins a step.
     pub fn note_step(&mut self, node: NodeId, step: Sickness, now: Mono) {
-        let (furthest, _) = self
-            .servers
-            .entry(node)
-            .or_default()
-            .pending
-            .get_or_insert((step, now));
+        let probes = self.servers.entry(node).or_default();
+        let (furthest, since) = probes.pending.get_or_insert((step, now));
+        if step > *furthest
+            && probes
+                .link
+                .is_some_and(|(_, shortest)| now.since(*since) > shortest + SLOW_FLUSH * 3)
+        {
+            probes.starved_at = Some(now);
+        }
         *furthest = step.max(*furthest);
     }
 
@@ -165,6 +174,7 @@ impl ServerHealth {
         let (before, at) = probes.last.replace((sample, now)).unwrap_or((sample, now));
         let gap = now.since(at);
         let began = probes.pending.take().map_or(now, |(_, since)| since);
+        probes.starved_at = sample.is_busy.then_some(now).or(probes.starved_at);
         let link = now.since(began).saturating_sub(sample.commit);
         probes.link = Some((
             link,
@@ -265,8 +275,19 @@ impl ServerHealth {
                 .senders_still_since
                 .map(|since| (Sickness::Senders, since)),
         );
-        let stall = stalls
-            .find(|(_, since)| now.since(compared_since.max(*since)) >= self.stall_max * patience);
+        let stall = stalls.find(|(step, since)| {
+            let is_starved = matches!(step, Sickness::Link | Sickness::Disk)
+                && probes
+                    .starved_at
+                    .is_some_and(|at| since.since(at) < STARVED_WITHIN);
+            now.since(compared_since.max(*since))
+                >= self.stall_max
+                    * if is_starved {
+                        patience.max(STARVED_FACTOR)
+                    } else {
+                        patience
+                    }
+        });
         let slow_max = if node == self.me {
             SLOW_OWN_MAX
         } else {
@@ -483,6 +504,14 @@ mod tests {
             }),
             Some(Sickness::Senders)
         );
+    }
+
+    #[test]
+    fn a_server_that_answers_late_gets_longer_for_its_flush() {
+        let mut story = Story::new();
+        story.0.note_step(NODES[1], Sickness::Silent, story.1);
+        assert_eq!(story.run(14, [1, HANGS, 1], 0), None);
+        assert_eq!(story.run(1, [1, HANGS, 1], 0), Some(Sickness::Disk));
     }
 
     #[test]

@@ -25,13 +25,14 @@ END
 $function$;
 
 -- A number that changes whenever one of the synchronous standbys' WAL senders runs. Null if there is none, or if one has sent all up to
--- `written`, or waits for a lock or for its subscriber: then they aren't at fault.
+-- `written`, or waits for a lock, a processor or its subscriber: then they aren't at fault.
 CREATE OR REPLACE FUNCTION pgaa.sender_progress(written pg_lsn) RETURNS int8 LANGUAGE plpgsql AS $function$
 BEGIN
-    RETURN (SELECT pg_catalog.sum(pg_catalog.hashtext(s.sent_lsn::text || pg_catalog.pg_read_file('/proc/' || s.pid || '/stat', 0, 1000, true)))
-              FROM pg_catalog.pg_stat_get_wal_senders() AS s, pg_catalog.pg_stat_get_activity(s.pid) AS a
+    RETURN (SELECT pg_catalog.sum(pg_catalog.hashtext(s.sent_lsn::text || p.stat))
+              FROM pg_catalog.pg_stat_get_wal_senders() AS s, pg_catalog.pg_stat_get_activity(s.pid) AS a,
+                   pg_catalog.pg_read_file('/proc/' || s.pid || '/stat', 0, 1000, true) AS p(stat)
              WHERE s.sync_priority > 0
-            HAVING pg_catalog.bool_or(s.sent_lsn >= written OR a.wait_event_type = 'Lock' OR a.wait_event = 'WalSenderWriteData') IS NOT TRUE);
+            HAVING pg_catalog.bool_or(s.sent_lsn >= written OR p.stat LIKE '%) R %' OR a.wait_event_type = 'Lock' OR a.wait_event = 'WalSenderWriteData') IS NOT TRUE);
 END
 $function$;
 
