@@ -9,6 +9,9 @@ use rand::rngs::StdRng;
 
 const CANCELLED: &str = "57014";
 
+/// The session has ended while a commit waited for its copies: after a cancellation, or in a deadlock with maintenance.
+pub const UNCONFIRMED: &str = "08007";
+
 /// Each makes a concurrent statement wait at another of its steps.
 const OBSTACLES: [&str; 2] = [
     "begin isolation level repeatable read; select",
@@ -51,6 +54,24 @@ fn complete(
     first: (String, String),
     remedy: usize,
 ) -> Result<(String, String)> {
+    if first.0 == UNCONFIRMED {
+        let done = ("00000".to_owned(), first.1);
+        if !statement.contains("concurrently") {
+            return Ok(done);
+        }
+        // If that was its last commit, the index or partition is gone already.
+        let repeated = complete(
+            node,
+            statement,
+            (CANCELLED.to_owned(), String::new()),
+            remedy,
+        )?;
+        return Ok(if ["42704", "42P01"].contains(&repeated.0.as_str()) {
+            done
+        } else {
+            repeated
+        });
+    }
     // As on one server, maintenance can deadlock with a statement.
     if ![CANCELLED, "40P01"].contains(&first.0.as_str()) {
         return Ok(first);

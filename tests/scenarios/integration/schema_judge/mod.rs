@@ -177,6 +177,8 @@ fn outcome(node: &Node, statement: &str, timeout_ms: u32) -> Result<(String, Str
     let message = String::from_utf8_lossy(&ended.stderr).into_owned();
     let state = if ended.status.success() {
         Some("00000")
+    } else if message.contains("has already committed locally") {
+        Some(cancel::UNCONFIRMED)
     } else {
         message
             .split_once("ERROR:  ")
