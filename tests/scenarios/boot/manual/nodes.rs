@@ -132,3 +132,41 @@ fn the_owner_of_the_backups_loses_its_data_directory_and_another_node_is_replace
         order(yard, &all, 3, "1a 1b 1c 2a 2b 2c 3a 3b 3c")
     })
 }
+
+#[test]
+fn a_node_with_damaged_pages_is_copied_again() -> Result<()> {
+    play_backed_up(|yard, _| {
+        let all @ [_, damaged, _] = yard.each::<3>()?;
+        order(yard, &all, 1, "1a 1b 1c")?;
+        let file = damaged.sql("select current_setting('data_directory') || '/' || pg_relation_filepath('public.orders')")?;
+        let unit = format!("postgresql@{MAJOR}-main");
+        damaged.shell(&format!("systemctl stop {unit}; echo damage | dd of={file} bs=1 seek=4096 conv=notrunc; systemctl start {unit}"))?;
+        yard.await_mesh(MESH_MAX, &all)?;
+        let shows = |code: &str| {
+            damaged
+                .status()?
+                .findings
+                .iter()
+                .any(|it| it.code == code)
+                .then_some(())
+                .context("not yet")
+        };
+        ensure!(
+            damaged
+                .sql("table public.orders")
+                .is_err_and(|it| format!("{it:#}").contains("invalid page in block"))
+        );
+        yard.eventually(MESH_MAX, "status shows the damage", || {
+            shows("pages_damaged")
+        })?;
+        let [reinit] = Section::of("nodes", "A node has damaged pages")?
+            .with("db2", damaged.name())?
+            .commands()?;
+        follow(damaged, &reinit)?;
+        yard.eventually(MESH_MAX, "it has exported its data", || shows("exported"))?;
+        yard.await_mesh(MESH_MAX, &all)?;
+        order(yard, &all, 2, "1a 1b 1c 2a 2b 2c")?;
+        ensure!(shows("pages_damaged").is_err());
+        Ok(())
+    })
+}
