@@ -55,7 +55,7 @@ const MODULE: [&str; 10] = [
     "pg",
 ];
 
-const CORE: [&str; 25] = [
+const CORE: [&str; 26] = [
     "doctor",
     "reconcile",
     "plan",
@@ -76,6 +76,7 @@ const CORE: [&str; 25] = [
     "backup",
     "wal_guard",
     "clock",
+    "deadline",
     "finding",
     "quorum",
     "ids",

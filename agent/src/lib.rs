@@ -10,6 +10,7 @@ pub mod config;
 pub mod container;
 pub mod control;
 pub mod daemon;
+pub mod deadlines;
 pub mod demo;
 pub mod discovery;
 pub mod durable;

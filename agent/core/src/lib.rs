@@ -9,6 +9,7 @@ pub mod backup;
 pub mod clock;
 pub mod cluster;
 pub mod conflicts;
+pub mod deadline;
 pub mod doctor;
 pub mod failover;
 pub mod finding;

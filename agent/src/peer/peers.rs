@@ -44,10 +44,10 @@ use zeroize::Zeroizing;
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// The timeout for a lease: the member writes it to disk first.
 const LEASE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The timeout for a step of a join: making a slot waits for transactions that are open.
-const STEP_TIMEOUT: Duration = Duration::from_secs(30);
-/// The timeout for reading rows: a range that is not in memory is read from disk.
-const COMPARE_TIMEOUT: Duration = Duration::from_secs(65);
+/// The timeout for a trial of settings.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
+/// For a call whose work grows with data or load. The member's statements have their own deadlines, and keepalives detect its silence.
+pub(super) const WORK_TIMEOUT: Duration = Duration::from_hours(24);
 /// The timeout for a restart of a member's server; a little less than the command line waits.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(590);
 /// The keepalive interval and timeout of an idle connection. A pulled cable or a frozen machine causes no error by
@@ -241,7 +241,7 @@ impl Peers {
     ) -> Result<CatalogAnswer, PeerError> {
         let call = async |mut stub: Stub| stub.fetch_catalog(wire::CatalogRequest {}).await;
         Ok(convert::decode_catalog(
-            self.call((node, address), CALL_TIMEOUT, call).await?,
+            self.call((node, address), WORK_TIMEOUT, call).await?,
         )?)
     }
 
@@ -351,7 +351,7 @@ impl Peers {
         let request = convert::encode_join_lease_request(&question);
         let call = async |mut stub: Stub| stub.lease(request).await;
         Ok(convert::decode_lease_answer(
-            self.call((node, address), LEASE_TIMEOUT, call).await?,
+            self.call((node, address), question.ttl, call).await?,
         )?)
     }
 
@@ -365,7 +365,7 @@ impl Peers {
         let request = convert::encode_step_request(&question);
         let call = async |mut stub: Stub| stub.join_step(request).await;
         Ok(convert::decode_step_answer(
-            self.call((node, address), STEP_TIMEOUT, call).await?,
+            self.call((node, address), WORK_TIMEOUT, call).await?,
         )?)
     }
 
@@ -387,7 +387,7 @@ impl Peers {
         request: wire::CompareRequest,
     ) -> Result<CompareAnswer, PeerError> {
         let call = async |mut stub: Stub| stub.compare_rows(request).await;
-        let reply = self.call(member, COMPARE_TIMEOUT, call).await;
+        let reply = self.call(member, WORK_TIMEOUT, call).await;
         // An older agent reads an unknown kind of request as an empty one.
         if let Err(PeerError::Refused { address, refusal }) = &reply
             && convert::is_unknown_request(refusal)
@@ -408,7 +408,7 @@ impl Peers {
         let request = convert::encode_row_check_request(table, &question);
         let call = async |mut stub: Stub| stub.check_rows(request).await;
         Ok(convert::decode_check_answer(
-            self.call((node, address), COMPARE_TIMEOUT, call).await?,
+            self.call((node, address), WORK_TIMEOUT, call).await?,
         )?)
     }
 
@@ -434,7 +434,7 @@ impl Peers {
         let request = convert::encode_schema_request(question);
         let call = async |mut stub: Stub| stub.schema_lease(request).await;
         Ok(convert::decode_schema_answer(
-            self.call((node, address), CALL_TIMEOUT, call).await?,
+            self.call((node, address), LEASE_TIMEOUT, call).await?,
         )?)
     }
 
@@ -448,8 +448,13 @@ impl Peers {
     ) -> Result<home_lease::HomeResponse, PeerError> {
         let request = convert::encode_home_request(question, mode);
         let call = async |mut stub: Stub| stub.home_lease(request).await;
+        let time_limit = if question == home_lease::HomeRequest::Fence {
+            WORK_TIMEOUT
+        } else {
+            CALL_TIMEOUT
+        };
         Ok(convert::decode_home_answer(
-            self.call((node, address), CALL_TIMEOUT, call).await?,
+            self.call((node, address), time_limit, call).await?,
         )?)
     }
 
@@ -477,7 +482,7 @@ impl Peers {
     ) -> Result<AppliedConfig, PeerError> {
         let time_limit = match question {
             ConfigRequest::State => LEASE_TIMEOUT,
-            ConfigRequest::Check(_) => STEP_TIMEOUT,
+            ConfigRequest::Check(_) => CHECK_TIMEOUT,
             ConfigRequest::Restart => RESTART_TIMEOUT,
         };
         let request = convert::encode_config_request(question);

@@ -31,8 +31,6 @@ use tonic::transport::Server;
 const STREAMS_MAX: u32 = 32;
 /// Size of a request's headers, in bytes; ours are below 1 KiB.
 const HEADERS_BYTES_MAX: u32 = 16 * 1024;
-/// The timeout for any one call, above the longest that a caller waits.
-const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a shutdown waits for calls that are under way.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(1);
 /// A connection whose other end vanished is noticed by asking it.
@@ -77,7 +75,7 @@ pub async fn serve_peers(
         .http2_max_header_list_size(HEADERS_BYTES_MAX)
         .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL))
         .http2_keepalive_timeout(Some(KEEP_ALIVE_TIMEOUT))
-        .timeout(CALL_TIMEOUT)
+        .timeout(super::peers::WORK_TIMEOUT)
         .serve_with_incoming_shutdown(
             services,
             ReceiverStream::new(connections),

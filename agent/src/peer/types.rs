@@ -254,6 +254,8 @@ pub enum RowCheckRequest {
     Referrers(Key),
     /// How many rows of all tables are still to be compared?
     Pending,
+    /// This node asks for the right to decide the table's collisions.
+    Claim(NodeId, pgaa_core::rows::Claim),
     /// About a table whose differences the row check can't decide.
     Keyless(KeylessCheckRequest),
 }
@@ -303,6 +305,8 @@ pub enum CheckAnswer {
     Referrers(Vec<Referrers>),
     /// The number of pending entries.
     Pending(u64),
+    /// Has the asking node the right to decide?
+    Claimed(bool),
 }
 
 /// The cluster's keys, as one member sends them to another. No `Debug`: they are secret.

@@ -1,4 +1,4 @@
-//! Limits the processors or disks of a node's processes, with control groups of either version.
+//! Limits the processors, memory or disks of a node's processes, with control groups of either version.
 
 use crate::node::Node;
 use anyhow::{Context, Result};
@@ -29,6 +29,20 @@ impl Limit {
             "cpu.cfs_quota_us"
         };
         fs::write(limit.group.join(file), (percent * 1000).to_string())?;
+        Ok(limit)
+    }
+
+    /// They get so many bytes from now on, the page cache included.
+    pub fn memory(node: &Node, bytes: u64) -> Result<Limit> {
+        let limit = Limit::create(node, "memory")?;
+        fs::write(
+            limit.group.join(if is_version_2() {
+                "memory.max"
+            } else {
+                "memory.limit_in_bytes"
+            }),
+            bytes.to_string(),
+        )?;
         Ok(limit)
     }
 
@@ -72,6 +86,13 @@ impl Limit {
 
     /// Extends the limit to processes that the tests have started since.
     pub fn adopt(&self, node: &Node) -> Result<()> {
+        // These may not have entered the node's namespace yet.
+        for pid in [node.agent_pid(), node.postmaster_pid()]
+            .into_iter()
+            .flatten()
+        {
+            move_processes(&pid.to_string(), &self.group);
+        }
         // The second pass finds the children that were forked during the first.
         (0..2).try_for_each(|_| node.pids().map(|pids| move_processes(&pids, &self.group)))
     }

@@ -74,6 +74,39 @@ fn one_node_at_a_time_changes_the_schema() -> Result<()> {
     })
 }
 
+#[test]
+fn a_migration_outlasts_a_partition_unless_another_node_takes_the_lease() -> Result<()> {
+    play(3, |cluster| {
+        let all @ [a, b, _] = cluster.each()?;
+        cluster.await_assembly(ASSEMBLY_MAX)?;
+        for (table, is_contested) in [("kept", false), ("lost", true)] {
+            let migration = Session::open(a)?;
+            migration.query(&format!("begin; create table {table} (id int primary key)"))?;
+            cluster.net.isolate("a")?;
+            await_admin_answer(
+                cluster,
+                &[a],
+                "select pgaa.schema_lease_held() is null",
+                "t",
+            )?;
+            if is_contested {
+                b.application_sql("create table other (id int primary key)")?;
+            }
+            thread::sleep(seconds(2));
+            cluster.net.heal()?;
+            let outcome = migration.query("commit");
+            ensure!(outcome.is_err() == is_contested, "{table}: {outcome:?}");
+            cluster.await_schema(a)?;
+        }
+        await_admin_answer(
+            cluster,
+            &all,
+            "select tablename from pg_tables where schemaname = 'public' order by 1",
+            "kept\nother",
+        )
+    })
+}
+
 fn sees_it_in_every_isolation_level(node: &Node) -> Result<()> {
     for level in ["repeatable read", "serializable"] {
         let text =

@@ -68,3 +68,26 @@ fn a_repair_that_a_transaction_blocks_is_reported() -> Result<()> {
         await_repair(cluster)
     })
 }
+
+#[test]
+fn a_row_is_repaired_although_each_repair_arrives_after_seven_seconds() -> Result<()> {
+    play(2, |cluster| {
+        let [a, _] = cluster.each()?;
+        diverge(cluster)?;
+        a.hold("repair_requested")?;
+        cluster.net.heal()?;
+        cluster.eventually(WARNING_MAX, "a has the row", |_| {
+            if a.is_held("repair_requested") {
+                std::thread::sleep(seconds(7));
+                a.let_go("repair_requested")?;
+                // Shorter than the pause between two rounds.
+                std::thread::sleep(Duration::from_millis(100));
+                a.hold("repair_requested")?;
+            }
+            ensure!(a.application_sql("table item")? == "1|new");
+            Ok(())
+        })?;
+        a.let_go("repair_requested")?;
+        await_repair(cluster)
+    })
+}

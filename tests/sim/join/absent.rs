@@ -6,14 +6,11 @@ use pgaa_core::ids::{Lsn, NodeId};
 use pgaa_core::join::{CallError, StepAnswer};
 use pgaa_core::plan::unaware_of;
 
-/// A member that gives no lease for so long is down, ms.
-const DOWN_AFTER: u64 = 10_000;
-
 impl World {
     /// A member has not answered a joiner. Has that lasted long enough to join without it?
-    pub fn is_down(&mut self, joiner: usize, member: NodeId) -> bool {
+    pub fn is_down(&mut self, joiner: usize, member: NodeId, after_ms: u64) -> bool {
         let silent_since = &mut self.nodes[joiner].agent.silent_since;
-        self.now - *silent_since.entry(member).or_insert(self.now) >= DOWN_AFTER
+        self.now - *silent_since.entry(member).or_insert(self.now) >= after_ms
     }
 
     /// Has `joiner` joined without `member`, and not yet noted that both edges exist?

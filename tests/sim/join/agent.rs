@@ -76,6 +76,7 @@ pub struct Agent {
     pub task: Option<u64>,
     /// Before this time no attempt begins.
     pub rests_until: u64,
+    pub patience: pgaa_core::deadline::Patience,
     /// Until when a round takes long: nothing wakes the loop before.
     slow_until: u64,
     heard: BTreeMap<usize, u64>,

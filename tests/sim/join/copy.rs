@@ -29,7 +29,6 @@ impl World {
     /// Empties the joiner, and creates its slot on the source, which then holds the slot's snapshot.
     pub fn export_snapshot(&mut self, joiner: usize, source: usize) -> JoinResult<()> {
         self.connect_copy(joiner, source)?;
-        self.check_frozen(joiner, "the export of the snapshot");
         self.emptied(joiner);
         let server = &mut self.nodes[joiner].server;
         server.flush();
@@ -63,6 +62,7 @@ impl World {
             self.nodes[joiner].agent.checkpoint = None;
             return Err(JoinFailure::new("the source has lost the snapshot"));
         };
+        self.count("copies");
         let (node, start) = (&mut self.nodes[joiner], Lsn(snapshot.position));
         node.server.copy_in(&snapshot);
         if let Some(checkpoint) = &mut node.agent.checkpoint {

@@ -93,12 +93,12 @@ impl Joiner {
     /// The provider of one of this node's subscriptions.
     fn provider(&self, name: &str) -> JoinResult<usize> {
         let found = self.with(|world| world.names[self.node].iter().position(|have| have == name));
-        found.ok_or_else(|| JoinFailure(format!("{name} is no subscription of this node")))
+        found.ok_or_else(|| JoinFailure::new(format!("{name} is no subscription of this node")))
     }
 
     fn number(&self, member: &OtherMember) -> JoinResult<usize> {
         let found = self.with(|world| world.of(member.node));
-        found.ok_or_else(|| JoinFailure(format!("{} is nobody", member.name)))
+        found.ok_or_else(|| JoinFailure::new(format!("{} is nobody", member.name)))
     }
 
     fn advance(&self, provider: usize, start: Lsn) -> JoinResult<()> {
@@ -150,8 +150,8 @@ impl JoinHost for Joiner {
         self.with(|world| world.reach(self.node))
     }
 
-    fn is_down(&self, member: NodeId) -> bool {
-        self.with(|world| world.is_down(self.node, member))
+    fn is_down(&self, member: NodeId, after: Duration) -> bool {
+        self.with(|world| world.is_down(self.node, member, after.as_secs() * 1000))
     }
 
     fn absent(&self) -> BTreeSet<NodeId> {
@@ -219,9 +219,6 @@ impl JoinHost for Joiner {
         (member, _): (NodeId, SocketAddr),
         ask: StepRequest,
     ) -> Result<StepAnswer, CallError> {
-        if matches!(ask.step, MemberStep::CreateSlot { .. }) {
-            self.with(|world| world.check_frozen(self.node, "the creation of a slot"));
-        }
         if matches!(ask.step, MemberStep::OriginPositions { .. }) {
             self.with(|world| world.nodes[self.node].agent.has_asked_positions = true);
         }
@@ -285,6 +282,24 @@ impl JoinHost for Joiner {
         Ok(String::new())
     }
 
+    async fn is_snapshot_current(&self, _: &OtherMember) -> JoinResult<bool> {
+        Ok(self.with(|world| !(world.story.changes_schema && world.unlucky(3))))
+    }
+
+    async fn is_handed_over(&self, through: &str) -> JoinResult<bool> {
+        let source = self.provider(through)?;
+        let is_done = self.server(|server| {
+            server
+                .subscriptions
+                .get(&source)
+                .is_some_and(|it| it.forward == Forward::Nothing)
+        })?;
+        if is_done {
+            self.with(|world| world.count("attempts after the hand-over"));
+        }
+        Ok(is_done)
+    }
+
     async fn copy_structure(&self, source: &OtherMember, _: Option<Vec<u8>>) -> JoinResult<()> {
         self.busy(COPYING).await;
         let source = self.number(source)?;
@@ -320,7 +335,10 @@ impl JoinHost for Joiner {
         self.busy(STATEMENT).await;
         let provider = self.provider(name)?;
         if provider != self.number(to)? {
-            return Err(JoinFailure(format!("{name} is not the way to {}", to.name)));
+            return Err(JoinFailure::new(format!(
+                "{name} is not the way to {}",
+                to.name
+            )));
         }
         self.server(|_| ())?;
         self.with(|world| world.subscribe((self.node, provider), forward));
@@ -449,7 +467,7 @@ impl JoinHost for Joiner {
     async fn fence(&self) -> JoinResult<(u64, Lsn)> {
         self.busy(STATEMENT).await;
         self.server(|_| ())?;
-        let unlooked = || JoinFailure("it has not looked yet".to_owned());
+        let unlooked = || JoinFailure::new("it has not looked yet".to_owned());
         let number = self
             .with(|world| world.beat(self.node, true))
             .ok_or_else(unlooked)?;

@@ -101,7 +101,12 @@ impl World {
                     call.to, ask.step, call.from
                 )
             });
-            self.answer(number, Err(CallError::Refused("fenced".to_owned())));
+            let error = if why == StepRefusal::Late {
+                CallError::Slow
+            } else {
+                CallError::Expired
+            };
+            self.answer(number, Err(error("fenced".to_owned())));
             return;
         }
         let slow = self.unlucky(80);
@@ -273,7 +278,11 @@ impl World {
         let roster = agent.roster.as_ref();
         let record = roster.and_then(|roster| roster.records.get(&id));
         let ready = record.is_some_and(relied_on);
-        let kept = agent.lease.keeps_slots(id, ready);
+        let thawed = agent
+            .lease
+            .thawed(ready, now)
+            .filter(|_| !self.nodes[me].is_old);
+        let kept = thawed.is_some() || agent.lease.keeps_slots(id, ready);
         let joiner = self.of(id).unwrap_or_default();
         if !self.nodes[me].server.up || (!kept && self.drop_slots(me, joiner).is_err()) {
             return;
@@ -282,11 +291,11 @@ impl World {
         self.count("leases run out");
         self.lapsed.insert((me, joiner));
         let agent = &mut self.nodes[me].agent;
-        agent.lease = Lease {
+        agent.lease = thawed.unwrap_or_else(|| Lease {
             holder: None,
             allows_schema: false,
             ..agent.lease.clone()
-        };
+        });
     }
 }
 

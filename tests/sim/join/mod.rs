@@ -87,6 +87,7 @@ fn nothing_is_lost_when_a_node_joins() {
         "schema leases during a copy",
         "freezes deferred",
         "catch-ups resumed",
+        "attempts after the hand-over",
         "changes relayed",
         "changes forwarded",
         "hand-overs at the joiner's origins",
@@ -163,6 +164,35 @@ fn nothing_is_lost_when_a_node_joins_while_a_member_is_down() {
         "routes changed",
     ];
     all_happened(&tally, &expected);
+}
+
+#[test]
+fn a_node_joins_slow_members_with_one_copy() {
+    try_all(
+        "a_node_joins_slow_members_with_one_copy",
+        &[],
+        60,
+        |seed, traced| {
+            let story = Story {
+                is_slow: true,
+                joiners: vec![0],
+                faults: Vec::new(),
+                has_old_source: false,
+                changes_schema: false,
+                bad_calls: 0,
+                write_every: 1_000,
+                ..Story::of(seed)
+            };
+            play_story(story, seed, traced, |play| {
+                play.until(READY_WITHIN * 5, "ready", World::unready)?;
+                play.unfold()?;
+                let copies = play.world().tally["copies"];
+                (copies == 1)
+                    .then_some(())
+                    .ok_or(format!("{copies} copies"))
+            })
+        },
+    );
 }
 
 /// A story that never happens tests nothing.
@@ -318,7 +348,12 @@ impl Play {
         let world = Arc::clone(&self.world);
         let (_, running) = self.attempts.entry(node).or_insert_with(|| {
             let joiner = Joiner { world, node, task };
-            let begun: Attempt = Box::pin(async move { attempt_join(&joiner).await });
+            let begun: Attempt = Box::pin(async move {
+                let mut patience = joiner.world.lock().unwrap().nodes[node].agent.patience;
+                let ended = attempt_join(&joiner, &mut patience).await;
+                joiner.world.lock().unwrap().nodes[node].agent.patience = patience;
+                ended
+            });
             (task, begun)
         });
         let mut context = Context::from_waker(Waker::noop());

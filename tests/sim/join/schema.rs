@@ -13,15 +13,7 @@ const PAUSE: (u64, u64) = (100, 3_000);
 const LEASE_MAX: [u64; 5] = [200, 200, 1_000, 3_000, 12_000];
 
 /// The points of the protocol at which the schema must be frozen.
-pub const FROZEN_POINTS: [&str; 7] = [
-    "copying",
-    "prepared",
-    "stopped",
-    "placed",
-    "handed_over",
-    "linking",
-    "committed",
-];
+pub const FROZEN_POINTS: [&str; 4] = ["copying", "handed_over", "linking", "committed"];
 
 impl World {
     /// An application asks for a schema lease. Every member that no joiner has frozen grants it.
@@ -64,9 +56,7 @@ impl World {
     pub fn freeze_schema(&mut self, member: usize) -> Result<StepAnswer, CallError> {
         if self.is_changing_schema(member) {
             self.count("freezes deferred");
-            return Err(CallError::Unreachable(
-                "the schema is being changed".to_owned(),
-            ));
+            return Err(CallError::Slow("the schema is being changed".to_owned()));
         }
         self.nodes[member].agent.lease.allows_schema = false;
         Ok(StepAnswer::Done)
@@ -84,6 +74,7 @@ impl World {
             if !is_member
                 || self.is_absent(joiner, member)
                 || has_lapsed && lease.holder != Some(id)
+                || self.lapsed.contains(&(member, joiner))
             {
                 continue;
             }

@@ -76,6 +76,8 @@ pub struct Story {
     pub is_ordered: bool,
     /// Do applications change the schema?
     pub changes_schema: bool,
+    /// Does every call take seconds, for the whole run?
+    pub is_slow: bool,
     /// One call in so many is lost, late, or comes twice; 0 for none.
     pub bad_calls: u32,
     /// One carrying of changes in so many stalls for a while; 0 for none.
@@ -102,6 +104,7 @@ impl Story {
             has_old_source: seed % 5 == 3,
             is_ordered: false,
             changes_schema: seed % 3 == 1,
+            is_slow: false,
             bad_calls: *[0, 0, 60, 15].choose(rng).unwrap(),
             stalls: *[0, 200, 40].choose(rng).unwrap(),
             write_every: *[20, 60, 200].choose(rng).unwrap(),

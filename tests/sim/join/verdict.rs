@@ -221,7 +221,7 @@ impl World {
             let there = &self.nodes[joiner];
             let is_over = there.destroyed
                 || self.story.is_ordered && there.agent.lifecycle.stage == Stage::Ready;
-            let is_kept = is_over && lease.allows_schema && !node.destroyed;
+            let is_kept = is_over && !node.destroyed;
             is_kept.then(|| format!("{member} keeps the lease of {joiner}"))
         })
     }

@@ -4,13 +4,14 @@ use super::world::{Event, World};
 use pgaa_core::join::{CallError, JoinLeaseRequest, LeaseAnswer, StepAnswer, StepRequest};
 use std::collections::BTreeMap;
 
-/// How long an answer is waited for, ms: a lease's, and a step's. A dead connection shows sooner.
-const LEASE_PATIENCE: u64 = 5_000;
+/// When the loss of a step's answer is noticed, ms. A dead connection shows sooner.
 const STEP_PATIENCE: u64 = 30_000;
 const KEPT_ALIVE: u64 = 8_000;
 /// How long a message is on its way, ms; and one that is late.
 const DELAY: (u64, u64) = (1, 12);
 const LATE: (u64, u64) = (500, 20_000);
+/// Every call to a slow node, ms.
+const SLOW: (u64, u64) = (1_000, 10_000);
 
 #[derive(Debug, Clone)]
 pub enum Ask {
@@ -46,9 +47,9 @@ impl World {
     pub fn ask(&mut self, (from, task): (usize, u64), to: usize, ask: Ask) -> u64 {
         let number = self.next();
         let patience = match (&ask, self.linked(from, to)) {
-            (Ask::Lease(_), _) => LEASE_PATIENCE,
+            (Ask::Lease(request), true) => request.ttl.as_secs() * 1000,
             (Ask::Step(_), true) => STEP_PATIENCE,
-            (Ask::Step(_), false) => KEPT_ALIVE,
+            (_, false) => KEPT_ALIVE,
         };
         let call = Call {
             from,
@@ -74,7 +75,10 @@ impl World {
             // The connection is refused.
             self.within(DELAY, Event::GiveUp { call: number });
         } else {
-            self.within(DELAY, arrives.clone());
+            self.within(
+                if self.story.is_slow { SLOW } else { DELAY },
+                arrives.clone(),
+            );
         }
         if self.unlucky(bad) {
             self.count("calls twice");

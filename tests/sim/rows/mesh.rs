@@ -3,11 +3,13 @@
 use super::world::{World, id, place};
 use super::{Shared, held};
 use crate::seeds::Tally;
+use pgaa_core::deadline::Patience;
 use pgaa_core::ids::NodeId;
 use pgaa_core::rows::{
-    CheckedTable, ComparisonFailure, Content, QueueOutcome, ReadTime, Repair, RepairOutcome,
-    RowState, Rows, check_rows, queue_outcome,
+    CheckedTable, Claim, ComparisonFailure, Content, ORDER_MAX, QueueOutcome, ReadTime, Repair,
+    RepairOutcome, RowState, Rows, check_rows, queue_outcome,
 };
+use pgaa_core::time::Mono;
 use pgaa_core::verify::Key;
 use rand::RngExt;
 use rand::rngs::StdRng;
@@ -27,6 +29,7 @@ struct Mesh {
     world: Shared,
     /// When it looked first since the last fence, true time; 0 before.
     looked_us: AtomicI64,
+    patience: Patience,
 }
 
 /// One that is gone doesn't answer.
@@ -52,12 +55,19 @@ async fn others() {
 }
 
 impl Mesh {
+    async fn travel(&self) {
+        let due_ms = held(&self.world).arrival_ms();
+        while held(&self.world).moment().at_ms < due_ms {
+            others().await;
+        }
+    }
     async fn read(
         &self,
         of: NodeId,
         keys: &[Key],
         needs_deletes: bool,
     ) -> Result<(ReadTime, Vec<RowState>), ComparisonFailure> {
+        self.travel().await;
         others().await;
         let mut world = held(&self.world);
         answers(&world, place(of))?;
@@ -99,9 +109,36 @@ impl Rows for Mesh {
         self.read(of, keys, false).await
     }
 
-    async fn ordering(&self, _: &str, keys: &[Key], _: Duration) -> Result<(), ComparisonFailure> {
+    fn patience(&self) -> Patience {
+        self.patience
+    }
+
+    async fn claim(
+        &self,
+        of: NodeId,
+        table: &str,
+        claim: Claim,
+    ) -> Result<bool, ComparisonFailure> {
+        self.travel().await;
+        others().await;
         let mut world = held(&self.world);
-        let now_us = world.now_us;
+        answers(&world, place(of))?;
+        let now = Mono(world.moment().at_ms);
+        Ok(world.nodes[place(of)]
+            .claims
+            .answer(table, self.me(), claim, now))
+    }
+
+    async fn ordering(
+        &self,
+        _: &str,
+        keys: &[Key],
+        valid: Duration,
+    ) -> Result<(), ComparisonFailure> {
+        let mut world = held(&self.world);
+        // As if they came later.
+        let now_us = world.now_us
+            + (valid.saturating_sub(ORDER_MAX).as_secs() * 1000 * world.slower).cast_signed();
         for key in keys {
             let suspects = &mut world.nodes[self.at].suspects;
             suspects.entry(key.clone()).or_default().ordered_us = Some(now_us);
@@ -131,6 +168,7 @@ impl Rows for Mesh {
         _: &str,
         versions: &[(Key, u32)],
     ) -> Result<Vec<Option<Content>>, ComparisonFailure> {
+        self.travel().await;
         others().await;
         let world = held(&self.world);
         answers(&world, place(of))?;
@@ -144,6 +182,7 @@ impl Rows for Mesh {
         _: &str,
         repairs: &[Repair],
     ) -> Result<Vec<RepairOutcome>, ComparisonFailure> {
+        self.travel().await;
         let mut outcomes = Vec::new();
         for repair in repairs {
             let looked_us = self.looked_us.load(Ordering::Relaxed);
@@ -163,6 +202,14 @@ impl Rows for Mesh {
                 }
             });
             outcomes.push(outcome.await?);
+        }
+        let mut world = held(&self.world);
+        if world.is_slow
+            && outcomes.contains(&RepairOutcome::Expired)
+            && world.nodes[self.at].patience == self.patience
+        {
+            world.count("rounds with expired repairs");
+            world.nodes[self.at].patience.note_expiry();
         }
         Ok(outcomes)
     }
@@ -207,11 +254,13 @@ impl Checker {
             return None;
         }
         let keys = BTreeMap::from([("t".to_owned(), taken.keys().cloned().collect())]);
+        let patience = held(world).nodes[at].patience;
         let mesh = Mesh {
             at,
             circle,
             world: Arc::clone(world),
             looked_us: AtomicI64::new(0),
+            patience,
         };
         held(world).note(|| format!("{at} checks {:?}", taken.keys()));
         let checking = Box::pin(async move { check_rows(&mesh, &keys, true).await });

@@ -355,7 +355,22 @@ fn overtaken(world: &World, key: &Key, newest: &Done) -> bool {
 }
 
 fn run(seed: u64, traced: bool, is_ordered: bool) -> Run {
-    let mut story = Story::new(seed, traced, is_ordered);
+    run_story(Story::new(seed, traced, is_ordered))
+}
+
+#[test]
+fn slow_nodes_become_equal_too() {
+    let tally = try_all("rows::slow", &[], 300, |seed, traced| {
+        let story = Story::new(seed, traced, true);
+        let mut world = held(&story.world);
+        (world.is_slow, world.slower) = (true, 4);
+        drop(world);
+        run_story(story)
+    });
+    assert_happened(&tally, &["rows repaired", "rounds with expired repairs"]);
+}
+
+fn run_story(mut story: Story) -> Run {
     for step in 0..STEPS {
         story.step();
         story.watch();

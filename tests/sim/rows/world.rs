@@ -117,6 +117,8 @@ pub struct Node {
     /// How much of each other node's changes it has applied.
     applied: BTreeMap<usize, usize>,
     pub ordering: ordered::Ordering,
+    pub claims: pgaa_core::rows::CollisionClaims,
+    pub patience: pgaa_core::deadline::Patience,
 }
 
 /// All of them.
@@ -135,6 +137,10 @@ pub struct World {
     pub slower: u64,
     /// Do many orders take long?
     pub late: bool,
+    /// Does every call take seconds, for the whole run?
+    pub is_slow: bool,
+    /// For each loser and winner, who has last carried that decision out, and when.
+    decisions: BTreeMap<(Key, Key), (usize, u64)>,
     rng: SmallRng,
     /// Which streams are cut: (from, to).
     pub cut: Vec<(usize, usize)>,
@@ -180,6 +186,8 @@ impl World {
             now_us: 1_000_000_000,
             ahead_us: vec![0; count],
             slower: 1,
+            is_slow: false,
+            decisions: BTreeMap::new(),
             late: false,
             rng: SmallRng::seed_from_u64(seed),
             cut: Vec::new(),
@@ -363,7 +371,17 @@ impl World {
 
     /// How long ago true time was so, by the clocks of the agents.
     pub fn age(&self, of_us: i64) -> Duration {
-        Duration::from_millis((self.now_us - of_us).unsigned_abs() / self.slower)
+        Duration::from_millis((self.now_us - of_us).max(0).unsigned_abs() / self.slower)
+    }
+
+    /// When a call that begins now arrives, by the agents' clocks.
+    pub fn arrival_ms(&mut self) -> u64 {
+        self.moment().at_ms
+            + if self.is_slow {
+                self.rng.random_range(1_000..=10_000)
+            } else {
+                0
+            }
     }
 
     /// How long the next order takes: at once, or where orders are late up to twice as long as it is
@@ -492,8 +510,23 @@ impl World {
         }
         let outcome = match repair.read_at.valid_for(self.moment(), repair.order_max()) {
             Some(_) => self.repair(at, &repair),
-            None => RepairOutcome::Raced,
+            None => RepairOutcome::Expired,
         };
+        if let (RepairOutcome::Done, Some(collision)) = (&outcome, &repair.collision) {
+            let opposite = self
+                .decisions
+                .get(&(collision.winner.clone(), repair.key.clone()));
+            if opposite.is_some_and(|(other, at_ms)| *other != by && *at_ms > repair.read_at.at_ms)
+            {
+                self.wrong.get_or_insert(format!(
+                    "another node has meanwhile decided the opposite of {repair:?}"
+                ));
+            }
+            self.decisions.insert(
+                (repair.key.clone(), collision.winner.clone()),
+                (by, self.moment().at_ms),
+            );
+        }
         self.outcomes.insert(number, outcome);
     }
 

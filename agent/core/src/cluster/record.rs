@@ -50,7 +50,7 @@ pub enum JoinPhase {
     Leasing,
     /// Copying structure and rows from the source.
     Copying,
-    /// Following only the source, which forwards all nodes' changes.
+    /// Applying the changes since the copy: first through the source, and then from each member.
     CatchingUp,
     /// Handed over to direct streams; slots for every member exist on this node, and the members
     /// subscribe to it.

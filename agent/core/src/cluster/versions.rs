@@ -11,7 +11,10 @@ pub const SHARED_FORMAT: u32 = 21;
 /// The migration of the first agents that know witnesses, and joins while a member is down.
 pub const QUORUM_FORMAT: u32 = 35;
 
-/// Does this node's agent have that migration?
+/// Agents up to 0.4.0 lack this migration, and know no claims on collisions.
+pub const CLAIMS_FORMAT: u32 = 42;
+
+/// Does this node's agent have [`QUORUM_FORMAT`]?
 #[must_use]
 pub fn knows_quorum(record: &NodeRecord) -> bool {
     record.epoch.is_witness() || record.versions.schema >= QUORUM_FORMAT

@@ -68,6 +68,7 @@ pub enum FindingCode {
     PagesDamaged,
     CertificateExpires,
     WraparoundNear,
+    DeadlineExpired,
     SpoolFilling,
     PeerUnreachable,
     PlainSequence,

@@ -3,16 +3,20 @@
 use super::JoinFailure;
 use super::host::{Forward, JoinHost, MemberStep, OtherMember, StepAnswer};
 use super::leases::HeldLeases;
+use crate::deadline::{Delay, Patience, Silence};
 use crate::ids::{Lsn, pglogical_node_name, subscription_name};
 use futures_util::future::try_join_all;
 use std::collections::BTreeMap;
 use std::pin::pin;
 use std::time::Duration;
 
-/// The join starts over if no heartbeat of a member arrives for this long, although its agent answers.
+/// An attempt fails if no heartbeat of a member arrives for this long, although its agent answers and nothing is being applied.
 const STALL_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// The hand-over begins when a heartbeat of the source takes less.
+/// After such a silence a stream is stuck, and only a new copy gets past that.
+const STUCK_AFTER: Duration = Duration::from_secs(1800);
+
+/// The schema is frozen when heartbeats take less. That limit rises while the backlog doesn't shrink.
 const BACKLOG_MAX: Duration = Duration::from_secs(5);
 
 /// Interval between attempts to start missing apply workers.
@@ -22,7 +26,7 @@ const REVIVE_INTERVAL: Duration = Duration::from_millis(1_000);
 const FLUSH_REQUESTS: usize = 20;
 const FLUSH_INTERVAL: Duration = Duration::from_millis(40);
 
-/// Interval between polls for a heartbeat.
+/// The first interval between polls for a heartbeat. It grows, because each member has its own poll.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Positions in the providers' WAL, by the name of this node's subscription.
@@ -54,7 +58,7 @@ pub(super) async fn subscribe_disabled<H: JoinHost>(
 
 /// Follows the source from where the copy was taken, with everything it forwards, until its
 /// newest heartbeat has arrived.
-pub(super) async fn catch_up<H: JoinHost>(
+pub(super) async fn follow_source<H: JoinHost>(
     host: &H,
     held: &HeldLeases,
     source: &OtherMember,
@@ -62,19 +66,86 @@ pub(super) async fn catch_up<H: JoinHost>(
 ) -> Result<(), JoinFailure> {
     let name = subscription_to(host, source)?;
     host.start(&name, start).await?;
-    // The rest is applied while the schema can't change.
+    await_heartbeat(host, held, source, &[name]).await
+}
+
+/// Has an earlier attempt with this copy switched to the direct streams?
+pub(super) async fn is_done<H: JoinHost>(host: &H) -> Result<bool, JoinFailure> {
+    let roster = host.roster()?;
+    match host
+        .resumable()
+        .and_then(|source| roster.records.get(&source))
+    {
+        Some(source) => {
+            host.is_handed_over(&subscription_to(host, &OtherMember::of(source))?)
+                .await
+        }
+        None => Ok(false),
+    }
+}
+
+pub(super) async fn first_without_slot<'a, H: JoinHost>(
+    host: &H,
+    held: &HeldLeases,
+    members: &'a [OtherMember],
+) -> Result<Option<&'a OtherMember>, JoinFailure> {
+    let find = |member| async move {
+        held.request_step(
+            host,
+            member,
+            MemberStep::FindSlot {
+                subscription: subscription_to(host, member)?,
+            },
+        )
+        .await
+    };
+    let answers = try_join_all(members.iter().map(find).collect::<Vec<_>>()).await?;
+    Ok(answers
+        .iter()
+        .position(|it| *it == StepAnswer::Absent)
+        .and_then(|index| members.get(index)))
+}
+
+/// Follows the direct streams until little is left to apply while the schema is frozen. The members' flow control helps.
+pub(super) async fn catch_up<H: JoinHost>(
+    host: &H,
+    held: &HeldLeases,
+    members: &[OtherMember],
+) -> Result<(), JoinFailure> {
+    let (mut patience, mut last) = (Patience::default(), Duration::MAX);
     loop {
         let began = host.now();
-        await_heartbeat(host, held, source, std::slice::from_ref(&name)).await?;
-        if host.now().since(began) < BACKLOG_MAX {
+        await_heartbeats(host, held, members).await?;
+        let took = host.now().since(began);
+        if took < patience.limit(BACKLOG_MAX) {
             return Ok(());
+        } else if took >= std::mem::replace(&mut last, took) {
+            patience.note_expiry();
         }
     }
 }
 
+/// Waits for all that the members have committed so far, on their direct streams.
+pub(super) async fn await_heartbeats<H: JoinHost>(
+    host: &H,
+    held: &HeldLeases,
+    members: &[OtherMember],
+) -> Result<(), JoinFailure> {
+    let streams = members
+        .iter()
+        .map(|it| Ok([subscription_to(host, it)?]))
+        .collect::<Result<Vec<_>, _>>()?;
+    let waits: Vec<_> = members
+        .iter()
+        .zip(&streams)
+        .map(|(member, stream)| await_heartbeat(host, held, member, stream))
+        .collect();
+    try_join_all(waits).await.map(drop)
+}
+
 fn unexpected_answer(member: &OtherMember) -> JoinFailure {
     let name = &member.name;
-    JoinFailure(format!("{name} sent an unexpected answer"))
+    JoinFailure::new(format!("{name} sent an unexpected answer"))
 }
 
 /// Has a member write a heartbeat and waits until it is here, through one of `streams`.
@@ -88,28 +159,30 @@ async fn await_heartbeat<H: JoinHost>(
     else {
         return Err(unexpected_answer(member));
     };
-    let (mut last, mut advanced) = (None, host.now());
-    let mut revived = advanced;
+    let (mut silence, began) = (Silence::default(), host.now());
+    let mut revived = began;
     loop {
         let heartbeats = host.heartbeats().await?;
         let newest = heartbeats.get(&member.node);
         if newest.is_some_and(|(epoch, have)| *epoch == member.epoch && *have >= number) {
             return Ok(());
         }
-        if newest.copied() != last {
-            (last, advanced) = (newest.copied(), host.now());
-        } else if host.now().since(advanced) > STALL_TIMEOUT {
-            host.discard_copy()?;
-            return Err(JoinFailure(format!(
-                "changes of {} do not arrive",
-                member.name
-            )));
+        let silent_for = silence.observe(newest.copied(), host.is_applying(), host.now());
+        if silent_for > held.patience.limit(STALL_TIMEOUT).min(STUCK_AFTER) {
+            if silent_for > STUCK_AFTER {
+                host.discard_copy()?;
+            }
+            return Err(JoinFailure {
+                text: format!("changes of {} do not arrive", member.name),
+                delay: Some(Delay::Expired),
+            });
         }
         if host.now().since(revived) > REVIVE_INTERVAL {
             host.revive(streams).await?;
             revived = host.now();
         }
-        host.sleep(POLL_INTERVAL).await;
+        host.sleep((host.now().since(began) / 4).clamp(POLL_INTERVAL, POLL_INTERVAL * 50))
+            .await;
     }
 }
 
@@ -122,6 +195,15 @@ pub(super) async fn hand_over<H: JoinHost>(
 ) -> Result<(), JoinFailure> {
     let others: Vec<&OtherMember> = members.iter().filter(|m| m.node != source.node).collect();
     let slots = try_join_all(others.iter().map(|m| create_slot(host, held, m))).await?;
+    host.show(Vec::new());
+    // Without causal order a row could overtake the schema change that it needs.
+    let roster = host.roster()?;
+    if !members
+        .iter()
+        .all(|it| roster.record(it.node).is_some_and(|it| it.is_ordered))
+    {
+        held.announce_newer(host, MemberStep::FreezeSchema).await?;
+    }
     host.reached("prepared").await;
     let through = subscription_to(host, source)?;
     let StepAnswer::Position(since) = held
@@ -138,12 +220,14 @@ pub(super) async fn hand_over<H: JoinHost>(
     await_relayed_heartbeats(host, held, source, &others, &through).await?;
     // Relayed transactions advance their authors' origins. Only one of the source's own advances that of `through`.
     await_heartbeat(host, held, source, std::slice::from_ref(&through)).await?;
-    host.discard_copy()?;
     let until = host.stop(&through).await?;
     host.reached("stopped").await;
-    for member in &others {
-        ensure_no_gap(host, held, source, member).await?;
-    }
+    try_join_all(
+        others
+            .iter()
+            .map(|member| ensure_no_gap(host, held, source, member)),
+    )
+    .await?;
     let mut starts = match own_positions(host, &others, &slots).await? {
         Some(starts) => starts,
         None => {
@@ -152,17 +236,9 @@ pub(super) async fn hand_over<H: JoinHost>(
         }
     };
     host.reached("placed").await;
-    let streams: Vec<String> = starts.keys().cloned().chain([through.clone()]).collect();
     starts.extend(relayed.clone());
     host.hand_over(&through, &starts, &relayed.into_keys().collect())
-        .await?;
-    try_join_all(
-        members
-            .iter()
-            .map(|m| await_heartbeat(host, held, m, &streams)),
-    )
-    .await?;
-    Ok(())
+        .await
 }
 
 /// Waits for a heartbeat of every other member through the source. The source relays a transaction when it has flushed
@@ -208,10 +284,13 @@ async fn ensure_no_gap<H: JoinHost>(
         .request_step(host, member, MemberStep::FindSlot { subscription })
         .await?
     {
-        StepAnswer::Absent => Err(JoinFailure(format!(
-            "{} lacks changes of {}: its slot there was lost",
-            source.name, member.name
-        ))),
+        StepAnswer::Absent => {
+            host.discard_copy()?;
+            Err(JoinFailure::new(format!(
+                "{} lacks changes of {}: its slot there was lost",
+                source.name, member.name
+            )))
+        }
         StepAnswer::Done
         | StepAnswer::Position(_)
         | StepAnswer::Heartbeat(_)
@@ -273,7 +352,7 @@ async fn call_source<H: JoinHost>(
         let subscription =
             subscription_name((source.node, source.epoch), (member.node, member.epoch));
         let Some(start) = position_in(&origins, member, &subscription) else {
-            return Err(JoinFailure(format!(
+            return Err(JoinFailure::new(format!(
                 "{} doesn't know how far it has applied the changes of {}",
                 source.name, member.name
             )));

@@ -6,6 +6,7 @@ use crate::cluster::lifecycle::Stage;
 use crate::cluster::reachability::Reach;
 use crate::cluster::record::{JoinPhase, NodeRecord};
 use crate::cluster::roster::Roster;
+use crate::deadline::Delay;
 use crate::ids::{DataEpoch, Lsn, NodeId, Ordinal};
 use crate::time::Mono;
 use std::collections::{BTreeMap, BTreeSet};
@@ -182,6 +183,10 @@ pub enum StepAnswer {
 pub enum CallError {
     /// Nobody knows whether it was done; asking again may help.
     Unreachable(String),
+    /// It answers, and can do it later.
+    Slow(String),
+    /// The lease has expired.
+    Expired(String),
     /// It said no, and would again.
     Refused(String),
 }
@@ -191,7 +196,21 @@ impl CallError {
     #[must_use]
     pub fn text(&self) -> &str {
         match self {
-            CallError::Unreachable(text) | CallError::Refused(text) => text,
+            CallError::Unreachable(text)
+            | CallError::Slow(text)
+            | CallError::Expired(text)
+            | CallError::Refused(text) => text,
+        }
+    }
+
+    /// `None` if it is a refusal.
+    #[must_use]
+    pub fn delay(&self) -> Option<Delay> {
+        match self {
+            CallError::Unreachable(_) => Some(Delay::Gone),
+            CallError::Slow(_) => Some(Delay::Slow),
+            CallError::Expired(_) => Some(Delay::Expired),
+            CallError::Refused(_) => None,
         }
     }
 }
@@ -256,8 +275,8 @@ pub trait JoinHost: Sync {
     fn is_witness(&self) -> bool {
         false
     }
-    /// This member has not given its lease. Has that lasted long enough to go on without it?
-    fn is_down(&self, _member: NodeId) -> bool {
+    /// This member has not given its lease. Has that lasted this long?
+    fn is_down(&self, _member: NodeId, _after: Duration) -> bool {
         false
     }
     /// The members that this node joins without.
@@ -314,6 +333,17 @@ pub trait JoinHost: Sync {
         &self,
         source: &OtherMember,
     ) -> impl Future<Output = JoinResult<String>> + Send;
+    /// Is the source's schema still that of the snapshot?
+    fn is_snapshot_current(
+        &self,
+        source: &OtherMember,
+    ) -> impl Future<Output = JoinResult<bool>> + Send;
+    /// Has [`JoinHost::hand_over`] been committed for this subscription to the source?
+    fn is_handed_over(&self, through: &str) -> impl Future<Output = JoinResult<bool>> + Send;
+    /// Is an apply worker in the middle of a transaction?
+    fn is_applying(&self) -> bool {
+        false
+    }
     /// Reads all that depends on the source's schema, and restores the structure in place of the user's objects. `dump`: what
     /// the source has dumped itself. The copy can be resumed from here on, while these are the members.
     fn copy_structure(

@@ -13,10 +13,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The longest lease that is given.
-const TTL_MAX: Duration = Duration::from_secs(60);
+pub(super) const TTL_MAX: Duration = Duration::from_secs(60);
 
-/// How long a member keeps the slot of a joiner that was interrupted while it copied.
-const GRACE: Duration = Duration::from_secs(300);
+/// How long a member keeps the slot of a joiner that was interrupted.
+pub(super) const GRACE: Duration = Duration::from_secs(300);
 
 /// The lease as it lies on disk.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
@@ -88,6 +88,18 @@ impl Lease {
             .filter(|_| self.expires.0.saturating_add(grace_ms) <= now.0)
     }
 
+    /// The lease after its freeze has expired. The slots stay for [`GRACE`], and the new epoch tells the joiner that the schema may
+    /// have changed. `None` unless that is due.
+    #[must_use]
+    pub fn thawed(&self, is_holder_ready: bool, now: Wall) -> Option<Lease> {
+        let joiner = self.schema_frozen_for().filter(|_| self.expires <= now)?;
+        (!self.keeps_slots(joiner, is_holder_ready)).then(|| Lease {
+            allows_schema: true,
+            epoch: self.epoch.saturating_add(1),
+            ..self.clone()
+        })
+    }
+
     /// The joiner for whose sake the schema must not change.
     #[must_use]
     pub fn schema_frozen_for(&self) -> Option<NodeId> {
@@ -100,7 +112,7 @@ impl Lease {
         let is_contested =
             self.allows_schema && self.holder != Some(from) && self.in_force(now).is_none();
         is_contested.then(|| Lease {
-            allows_schema: false,
+            expires: Wall(i64::MIN),
             ..self.clone()
         })
     }
@@ -319,6 +331,33 @@ mod tests {
             &ask(2, LeaseKind::AcquireForResync, 0),
             NOW
         ));
+    }
+
+    #[test]
+    fn an_expired_freeze_keeps_the_slots_until_the_grace_ends_or_another_joiner_asks() {
+        let frozen = Lease::default().after_grant(id(1), &ask(1, LeaseKind::Acquire, 0), NOW);
+        let later = Wall(NOW.0 + 15_000);
+        assert_eq!(frozen.thawed(false, NOW), None);
+        let thawed = frozen.thawed(false, later).unwrap();
+        assert_eq!(
+            (thawed.schema_frozen_for(), thawed.expired_joiner(later)),
+            (None, None)
+        );
+        assert!(!judge(
+            &thawed,
+            Stage::Ready,
+            1,
+            &ask(1, LeaseKind::Renew, 1),
+            later
+        ));
+        assert_eq!(thawed.expired_joiner(Wall(later.0 + 300_000)), Some(id(1)));
+        assert_eq!(
+            thawed
+                .contested(id(2), later)
+                .unwrap()
+                .expired_joiner(later),
+            Some(id(1))
+        );
     }
 
     #[test]

@@ -1,19 +1,23 @@
-//! The leases of a joiner: one from every known member, in the order of their UUIDs, so that two
-//! joiners meet at the first member and not crosswise.
+//! The leases of a joiner: one from every known member. It asks the member with the lowest UUID first, so that two joiners meet there
+//! and not crosswise.
 
 use super::host::{
     CallError, JoinHost, JoinLeaseRequest, LeaseKind, LeaseVerdict, MemberStep, OtherMember,
     StepAnswer,
 };
+use super::lease::{GRACE, TTL_MAX};
+use super::preflight::JoinProblem;
 use super::{JoinFailure, JoinPreparation, StepRequest};
+use crate::cluster::lifecycle::Stage;
 use crate::cluster::membership::membership_voters;
 use crate::cluster::record::{JoinPhase, NodeRecord};
 use crate::cluster::roster::Roster;
 use crate::cluster::state::NodeState;
 use crate::cluster::versions::knows_quorum;
+use crate::deadline::{Delay, Patience};
 use crate::ids::{NodeId, Ordinal};
 use crate::quorum::is_majority;
-use futures_util::future::try_join_all;
+use futures_util::future::{join_all, select_all, try_join_all};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -21,6 +25,9 @@ use std::time::Duration;
 
 /// How long a lease lasts when it isn't renewed.
 pub(super) const TTL: Duration = Duration::from_secs(15);
+
+/// A member that gives no lease for so long is down. One that restarts is back sooner.
+const DOWN_AFTER: Duration = Duration::from_secs(10);
 
 /// The interval between two renewals.
 const RENEWAL: Duration = Duration::from_secs(3);
@@ -41,6 +48,8 @@ pub(super) struct HeldLeases {
     epochs: BTreeMap<NodeId, (SocketAddr, u64)>,
     /// The number of the last step that was asked for, of anybody.
     sequence: AtomicU64,
+    /// It grows with each attempt that was too slow.
+    pub(super) patience: Patience,
 }
 
 /// Gives this node an ordinal of its own, now that every member has sent its roster. One that it took in an earlier
@@ -80,7 +89,15 @@ enum Denial {
 
 /// Can this node join while `member` is down? One that is resynchronised needs every member with a database: each has edges
 /// with it. A member that was about to leave, to be emptied or to become ready may have done that since.
-fn can_do_without<H: JoinHost>(host: &H, roster: &Roster, member: NodeId) -> bool {
+fn can_do_without<H: JoinHost>(
+    host: &H,
+    roster: &Roster,
+    member: NodeId,
+    is_handed_over: bool,
+) -> bool {
+    // Doing without it would cost the copy.
+    let is_needed =
+        host.resumable() == Some(member) || is_handed_over && !roster.is_witness(member);
     let record = roster.record(member);
     let is_current = |record: &NodeRecord| {
         record.node == host.me()
@@ -98,16 +115,34 @@ fn can_do_without<H: JoinHost>(host: &H, roster: &Roster, member: NodeId) -> boo
         && !roster.record(host.me()).is_some_and(|own| own.joined);
     let is_dispensable = roster.is_witness(member)
         || (is_new || host.is_witness()) && record.is_some_and(is_at_rest);
-    is_dispensable && roster.all_records().all(is_current) && host.is_down(member)
+    is_dispensable
+        && roster.all_records().all(is_current)
+        && host.is_down(member, if is_needed { GRACE } else { DOWN_AFTER })
 }
 
 impl HeldLeases {
+    pub(super) fn new(patience: Patience) -> HeldLeases {
+        HeldLeases {
+            patience,
+            ..HeldLeases::default()
+        }
+    }
+
+    fn request<H: JoinHost>(&self, host: &H, kind: LeaseKind, epoch: u64) -> JoinLeaseRequest {
+        JoinLeaseRequest {
+            joiner: host.me(),
+            epoch,
+            kind,
+            ttl: self.patience.limit(TTL).min(TTL_MAX),
+        }
+    }
     /// Acquires the lease of every member and witness, until the rosters they return name nobody new. A minority may be down.
     pub(super) async fn acquire<H: JoinHost>(&mut self, host: &H) -> Result<(), JoinFailure> {
         let mut ordinals = Vec::new();
         // After the hand-over a member that has returned has no edge with this node all the same.
         let is_settled = JoinPreparation::of(host.stage()) != JoinPreparation::Fill;
-        let mut absent = if is_settled {
+        let is_handed_over = !is_settled && super::hand_over::is_done(host).await?;
+        let mut absent = if is_settled || is_handed_over {
             host.absent()
         } else {
             BTreeSet::new()
@@ -120,20 +155,46 @@ impl HeldLeases {
                     && !self.epochs.contains_key(member)
                     && !absent.contains(member)
             };
-            let Some(member) = roster.everyone().into_iter().find(is_open) else {
-                break;
+            let at_once = if self.epochs.is_empty() {
+                1
+            } else {
+                usize::MAX
             };
-            match self.acquire_one(host, &roster, member).await {
-                Ok(Some(theirs)) => {
-                    ordinals.push(theirs.next_ordinal());
-                    host.merge(&theirs)?;
-                }
-                Ok(None) => {}
-                Err(Denial::Silent(_)) if can_do_without(host, &roster, member) => {
-                    absent.insert(member);
-                }
-                Err(Denial::Silent(failure) | Denial::Refused(failure)) => return Err(failure),
+            let open: Vec<NodeId> = roster
+                .everyone()
+                .into_iter()
+                .filter(is_open)
+                .take(at_once)
+                .collect();
+            if open.is_empty() {
+                break;
             }
+            let answers = join_all(
+                open.iter()
+                    .map(|member| self.acquire_one(host, &roster, *member)),
+            )
+            .await;
+            // Each grant is noted also after a failure, so that it is released.
+            let mut outcome = Ok(());
+            for (member, answer) in open.into_iter().zip(answers) {
+                match answer {
+                    Ok(Some((grant, theirs))) => {
+                        self.epochs.insert(member, grant);
+                        ordinals.push(theirs.next_ordinal());
+                        outcome = outcome.and(host.merge(&theirs));
+                    }
+                    Ok(None) => {}
+                    Err(Denial::Silent(_))
+                        if can_do_without(host, &roster, member, is_handed_over) =>
+                    {
+                        absent.insert(member);
+                    }
+                    Err(Denial::Silent(failure) | Denial::Refused(failure)) => {
+                        outcome = outcome.and(Err(failure))
+                    }
+                }
+            }
+            outcome?;
         }
         let roster = host.roster()?;
         self.require_majority(host, &roster, &absent)?;
@@ -147,6 +208,9 @@ impl HeldLeases {
                     .get(member)
                     .is_some_and(|record| record.joined)
             });
+            if is_handed_over && absent != host.absent() {
+                host.discard_copy()?;
+            }
             host.set_absent(absent)?;
         }
         settle_ordinal(host, ordinals.into_iter().max().unwrap_or(Ordinal(1)))
@@ -171,7 +235,7 @@ impl HeldLeases {
             .iter()
             .map(|member| roster.name_of(*member))
             .collect();
-        Err(JoinFailure(format!(
+        Err(JoinFailure::new(format!(
             "{} doesn't answer, and most members must agree to a join; if it is lost for good: pgaa-agent node remove {}, on any member",
             names.join(" and "),
             names.first().map_or("", String::as_str)
@@ -244,14 +308,14 @@ impl HeldLeases {
 
     /// Returns nothing when the member was removed, because this node takes its place.
     async fn acquire_one<H: JoinHost>(
-        &mut self,
+        &self,
         host: &H,
         roster: &Roster,
         member: NodeId,
-    ) -> Result<Option<Roster>, Denial> {
+    ) -> Result<Option<((SocketAddr, u64), Roster)>, Denial> {
         let name = roster.name_of(member);
         let Some(record) = roster.record(member) else {
-            return Err(Denial::Silent(JoinFailure(format!(
+            return Err(Denial::Silent(JoinFailure::new(format!(
                 "{name} has never been reached; if it is lost: pgaa-agent node remove {member}"
             ))));
         };
@@ -259,79 +323,102 @@ impl HeldLeases {
             JoinPreparation::Fill | JoinPreparation::Confirm => LeaseKind::Acquire,
             JoinPreparation::Resync => LeaseKind::AcquireForResync,
         };
-        let request = JoinLeaseRequest {
-            joiner: host.me(),
-            epoch: 0,
-            kind,
-            ttl: TTL,
-        };
+        let request = self.request(host, kind, 0);
         let address = record.endpoints.grpc;
         match host.lease((member, address), request).await {
             Ok(answer) => match answer.verdict {
-                LeaseVerdict::Granted => {
-                    self.epochs.insert(member, (address, answer.epoch));
-                    Ok(Some(answer.roster))
-                }
+                LeaseVerdict::Granted => Ok(Some(((address, answer.epoch), answer.roster))),
                 LeaseVerdict::Denied { holder, reason } => {
                     // That joiner goes first, and needs the leases that this node would keep for its copy.
                     if holder == Some(member) {
                         host.discard_copy().map_err(Denial::Refused)?;
                     }
-                    Err(Denial::Refused(JoinFailure(format!("{name}: {reason}"))))
+                    Err(Denial::Refused(JoinFailure::new(format!(
+                        "{name}: {reason}"
+                    ))))
                 }
             },
-            Err(CallError::Unreachable(_)) if is_replaced(host, member, &name).await => {
+            Err(CallError::Unreachable(_) | CallError::Slow(_))
+                if is_replaced(host, member, &name).await =>
+            {
                 host.forget(member).await.map_err(Denial::Refused)?;
                 Ok(None)
             }
-            Err(CallError::Refused(text)) => {
-                Err(Denial::Refused(JoinFailure(format!("{name}: {text}"))))
+            Err(CallError::Refused(text) | CallError::Expired(text)) => {
+                Err(Denial::Refused(JoinFailure::new(format!("{name}: {text}"))))
             }
-            Err(CallError::Unreachable(text)) => Err(Denial::Silent(JoinFailure(format!(
-                "{name} doesn't answer; if it is lost for good: pgaa-agent node remove {name}, on any member ({text})"
-            )))),
+            Err(CallError::Unreachable(text) | CallError::Slow(text)) => {
+                Err(Denial::Silent(JoinFailure::new(format!(
+                    "{name} doesn't answer; if it is lost for good: pgaa-agent node remove {name}, on any member ({text})"
+                ))))
+            }
         }
     }
 
     /// Renews for as long as it is polled; ends with the reason when a lease is lost.
     pub(super) async fn renew_until_lost<H: JoinHost>(&self, host: &H) -> JoinFailure {
-        let mut failures: BTreeMap<NodeId, u32> = BTreeMap::new();
+        if self.epochs.is_empty() {
+            return std::future::pending().await;
+        }
+        select_all(
+            self.epochs
+                .iter()
+                .map(|(member, grant)| Box::pin(self.renew_one(host, *member, *grant))),
+        )
+        .await
+        .0
+    }
+
+    async fn renew_one<H: JoinHost>(
+        &self,
+        host: &H,
+        member: NodeId,
+        (address, epoch): (SocketAddr, u64),
+    ) -> JoinFailure {
+        let lost = |delay, why: &str| JoinFailure {
+            text: format!("the lease of {} is lost: {why}", member.short()),
+            delay,
+        };
+        // The copy needs no agent, and an interruption would cost the tables and indexes in progress.
+        let is_dispensable = || {
+            host.stage() == Stage::Joining(JoinPhase::Copying)
+                && host.roster().is_ok_and(|it| it.record(member).is_some())
+        };
+        let mut failures = 0;
         loop {
             host.sleep(RENEWAL).await;
-            for (member, (address, epoch)) in &self.epochs {
-                let request = JoinLeaseRequest {
-                    joiner: host.me(),
-                    epoch: *epoch,
-                    kind: LeaseKind::Renew,
-                    ttl: TTL,
-                };
-                let lost = |why: &str| {
-                    JoinFailure(format!("the lease of {} is lost: {why}", member.short()))
-                };
-                let count = failures.entry(*member).or_default();
-                match host.lease((*member, *address), request).await {
-                    Ok(answer) => match answer.verdict {
-                        LeaseVerdict::Granted => *count = 0,
-                        LeaseVerdict::Denied { reason, .. } => return lost(&reason),
-                    },
-                    Err(_) if *count + 1 < FAILURES_MAX => *count += 1,
-                    Err(error) => return lost(error.text()),
+            match host
+                .lease(
+                    (member, address),
+                    self.request(host, LeaseKind::Renew, epoch),
+                )
+                .await
+                .map(|it| it.verdict)
+            {
+                Ok(LeaseVerdict::Granted) => failures = 0,
+                Ok(LeaseVerdict::Denied { reason, .. }) => {
+                    return lost(Some(Delay::Expired), &reason);
                 }
+                Err(error)
+                    if failures + 1 < FAILURES_MAX
+                        || error.delay().is_some() && is_dispensable() =>
+                {
+                    failures += 1
+                }
+                Err(error) => return lost(Some(Delay::Gone), error.text()),
             }
         }
     }
 
     /// Gives every lease back. One that can't be given back runs out by itself.
     pub(super) async fn release<H: JoinHost>(&self, host: &H) {
-        for (member, (address, epoch)) in &self.epochs {
-            let request = JoinLeaseRequest {
-                joiner: host.me(),
-                epoch: *epoch,
-                kind: LeaseKind::Release,
-                ttl: TTL,
-            };
-            let _ = host.lease((*member, *address), request).await;
-        }
+        join_all(self.epochs.iter().map(|(member, (address, epoch))| {
+            host.lease(
+                (*member, *address),
+                self.request(host, LeaseKind::Release, *epoch),
+            )
+        }))
+        .await;
     }
 
     /// Has what was made for this node dropped, and gives each lease back where that was done.
@@ -356,13 +443,18 @@ impl HeldLeases {
         host: &H,
         step: &MemberStep,
     ) -> BTreeSet<NodeId> {
-        let mut failed = BTreeSet::new();
-        for member in self.epochs.keys() {
-            if self.try_step(host, *member, step.clone()).await.is_none() {
-                failed.insert(*member);
-            }
-        }
-        failed
+        let answers = join_all(
+            self.epochs
+                .keys()
+                .map(|member| self.try_step(host, *member, step.clone())),
+        )
+        .await;
+        self.epochs
+            .keys()
+            .zip(answers)
+            .filter(|(_, answer)| answer.is_none())
+            .map(|(member, _)| *member)
+            .collect()
     }
 
     /// Asks a member for one step. Each step may be done twice: when an answer is lost it is
@@ -375,7 +467,7 @@ impl HeldLeases {
     ) -> Result<StepAnswer, JoinFailure> {
         let Some((address, epoch)) = self.epochs.get(&member.node) else {
             let text = format!("{} became ready during this join", member.name);
-            return Err(JoinFailure(text));
+            return Err(JoinFailure::new(text));
         };
         let mut tries = 0;
         loop {
@@ -388,17 +480,27 @@ impl HeldLeases {
             tries += 1;
             match host.step((member.node, *address), request).await {
                 Ok(answer) => return Ok(answer),
-                Err(CallError::Unreachable(_)) if tries < STEP_TRIES => {
-                    host.sleep(STEP_PAUSE).await;
-                }
+                Err(CallError::Unreachable(_)) if tries < STEP_TRIES => {}
+                Err(CallError::Slow(_)) if tries < STEP_TRIES << self.patience.doublings() => {}
+                // It waits for applications' transactions, and blocks nobody.
+                Err(CallError::Slow(text)) if matches!(step, MemberStep::CreateSlot { .. }) => host
+                    .show(vec![JoinProblem {
+                        text: format!("{}: {text}", member.name),
+                        command: "wait for that transaction, or end it".to_owned(),
+                    }]),
                 Err(error) => {
-                    return Err(JoinFailure(format!(
+                    let text = format!(
                         "a step of the join failed on {}: {}",
                         member.name,
                         error.text()
-                    )));
+                    );
+                    return Err(JoinFailure {
+                        text,
+                        delay: error.delay(),
+                    });
                 }
             }
+            host.sleep(STEP_PAUSE).await;
         }
     }
 }

@@ -27,8 +27,9 @@ use crate::cluster::record::{EdgeState, JoinPhase, NodeRecord};
 use crate::cluster::roster::Roster;
 use crate::cluster::state::NodeState;
 use crate::cluster::versions::knows_quorum;
-use crate::ids::{NodeId, subscription_name};
-use futures_util::future::{try_join, try_join_all};
+use crate::deadline::{Delay, Patience};
+use crate::ids::NodeId;
+use futures_util::future::try_join_all;
 use leases::HeldLeases;
 use std::fmt;
 use std::pin::pin;
@@ -43,30 +44,41 @@ const SAME_DISTANCE: Duration = Duration::from_millis(5);
 /// Why an attempt to join ended without this node being ready, for people. The next one starts
 /// over, or goes on where that is safe.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct JoinFailure(pub String);
+pub struct JoinFailure {
+    /// The reason.
+    pub text: String,
+    /// `None` unless it is only a matter of time.
+    pub delay: Option<Delay>,
+}
 
 impl JoinFailure {
     /// A failure with these words.
     pub fn new(text: impl Into<String>) -> JoinFailure {
-        JoinFailure(text.into())
+        JoinFailure {
+            text: text.into(),
+            delay: None,
+        }
     }
 }
 
 impl fmt::Display for JoinFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
+        f.write_str(&self.text)
     }
 }
 
 /// One attempt, from wherever the last one ended. Returns when this node may declare itself ready: every edge is alive
 /// both ways, and every member has promised to keep its slot. If the node's data is to be discarded, the attempt only
-/// begins a new epoch, and the next one joins.
-pub async fn attempt_join<H: JoinHost>(host: &H) -> Result<(), JoinFailure> {
+/// begins a new epoch, and the next one joins. The caller keeps `patience` from one attempt to the next.
+pub async fn attempt_join<H: JoinHost>(
+    host: &H,
+    patience: &mut Patience,
+) -> Result<(), JoinFailure> {
     let way = JoinPreparation::of(host.stage());
     if way == JoinPreparation::Fill {
         host.enter(JoinPhase::Leasing)?;
     }
-    let mut held = HeldLeases::default();
+    let mut held = HeldLeases::new(*patience);
     if let Err(failure) = held.acquire(host).await {
         finish_attempt(host, held).await;
         return Err(failure);
@@ -82,6 +94,11 @@ pub async fn attempt_join<H: JoinHost>(host: &H) -> Result<(), JoinFailure> {
     };
     // A permanent failure must not keep others from joining meanwhile.
     finish_attempt(host, held).await;
+    match ended.as_ref().map_err(|it| it.delay) {
+        Ok(()) => *patience = Patience::default(),
+        Err(Some(Delay::Slow | Delay::Expired)) => patience.note_expiry(),
+        Err(Some(Delay::Gone) | None) => {}
+    }
     ended
 }
 
@@ -191,7 +208,7 @@ async fn await_new_member<H: JoinHost>(host: &H, known: &[OtherMember]) -> JoinF
         for member in participating_members(host).unwrap_or_default() {
             if !known.iter().any(|have| have.node == member.node) {
                 let text = format!("{} became ready when this join began", member.name);
-                return JoinFailure(text);
+                return JoinFailure::new(text);
             }
         }
         host.sleep(POLL_PERIOD).await;
@@ -225,6 +242,7 @@ async fn copy_and_catch_up<H: JoinHost>(
     host.adopt_tables(of_source.replicated).await?;
     host.copy_positions(&source).await?;
     host.enter(JoinPhase::Linking)?;
+    host.discard_copy()?;
     Ok(members)
 }
 
@@ -240,7 +258,7 @@ async fn await_source_gap<H: JoinHost>(host: &H, source: &OtherMember) -> JoinFa
         };
         if record.is_ok_and(|record| record.as_ref().is_some_and(lacks)) {
             let _ = host.discard_copy();
-            return JoinFailure(format!("{} lacks changes itself", source.name));
+            return JoinFailure::new(format!("{} lacks changes itself", source.name));
         }
         if let Ok(Err(failure)) = host.roster().map(|roster| yield_to_refused(host, &roster)) {
             let _ = host.discard_copy();
@@ -274,13 +292,16 @@ async fn resumable_source<H: JoinHost>(
         .iter()
         .find(|member| Some(member.node) == host.resumable())
     {
-        let subscription =
-            subscription_name((host.me(), host.epoch()?), (source.node, source.epoch));
-        if held
-            .request_step(host, source, MemberStep::FindSlot { subscription })
+        let streamed = if hand_over::is_done(host).await? {
+            members
+        } else {
+            std::slice::from_ref(source)
+        };
+        if hand_over::first_without_slot(host, held, streamed)
             .await?
-            != StepAnswer::Absent
+            .is_none()
         {
+            held.announce_newer(host, MemberStep::AllowSchema).await?;
             host.enter(JoinPhase::Copying)?;
             return Ok(Some(source.clone()));
         }
@@ -289,20 +310,26 @@ async fn resumable_source<H: JoinHost>(
     Ok(None)
 }
 
-/// Copies the source's schema to the empty node. The schema doesn't change meanwhile.
+/// Copies the source's schema to the empty node. It is frozen only once the slot exists, unless it has changed in between.
 async fn copy_structure<H: JoinHost>(
     host: &H,
     held: &HeldLeases,
     source: &OtherMember,
     members: &[OtherMember],
 ) -> Result<(), JoinFailure> {
-    held.announce_newer(host, MemberStep::FreezeSchema).await?;
+    held.announce_newer(host, MemberStep::AllowSchema).await?;
     // First, so that what an earlier attempt has left does not count as taken.
     clear_previous_attempt(host, held, members).await?;
     preflight::run_preflight(host, held, source, members).await?;
     host.enter(JoinPhase::Copying)?;
+    let mut snapshot = export_snapshot(host, held, source).await?;
+    held.announce_newer(host, MemberStep::FreezeSchema).await?;
     host.reached("copying").await;
-    let snapshot = host.export_snapshot(source).await?;
+    if !host.is_snapshot_current(source).await? {
+        held.request_step(host, source, MemberStep::DropSlots)
+            .await?;
+        snapshot = export_snapshot(host, held, source).await?;
+    }
     // A newer server needs the newer pg_dump.
     let roster = host.roster()?;
     let major = |node| {
@@ -322,7 +349,33 @@ async fn copy_structure<H: JoinHost>(
     }
     hand_over::subscribe_disabled(host, source, &[members, &absent_members(host)?].concat())
         .await?;
-    host.copy_structure(source, dump).await
+    host.copy_structure(source, dump).await?;
+    // A member whose freeze has expired refuses this.
+    let thawed = held.announce_newer(host, MemberStep::AllowSchema).await;
+    thawed.or_else(|failure| host.discard_copy().and(Err(failure)))
+}
+
+/// The slot waits for the source's transactions, for as long as they take. `status` names the old ones.
+async fn export_snapshot<H: JoinHost>(
+    host: &H,
+    held: &HeldLeases,
+    source: &OtherMember,
+) -> Result<String, JoinFailure> {
+    let watch = pin!(async {
+        loop {
+            host.sleep(POLL_PERIOD * 15).await;
+            host.show(preflight::old_transactions(
+                &source.name,
+                &preflight::facts_of(host, held, source).await?.1,
+            ));
+        }
+    });
+    let exported = futures_util::future::select(pin!(host.export_snapshot(source)), watch)
+        .await
+        .factor_first()
+        .0;
+    host.show(Vec::new());
+    exported
 }
 
 /// Rows and streams, up to the hand-over.
@@ -332,17 +385,17 @@ async fn copy_rows_and_streams<H: JoinHost>(
     source: &OtherMember,
     members: &[OtherMember],
 ) -> Result<(), JoinFailure> {
-    let (start, ()) = try_join(
-        host.copy(source),
-        held.announce_newer(host, MemberStep::AllowSchema),
-    )
-    .await?;
+    let start = host.copy(source).await?;
     host.enter(JoinPhase::CatchingUp)?;
     host.reached("copied").await;
-    hand_over::catch_up(host, held, source, start).await?;
-    host.reached("caught_up").await;
+    if !hand_over::is_done(host).await? {
+        hand_over::follow_source(host, held, source, start).await?;
+        host.reached("caught_up").await;
+        hand_over::hand_over(host, held, source, members).await?;
+    }
+    hand_over::catch_up(host, held, members).await?;
     held.announce_newer(host, MemberStep::FreezeSchema).await?;
-    hand_over::hand_over(host, held, source, members).await?;
+    hand_over::await_heartbeats(host, held, members).await?;
     host.reached("handed_over").await;
     Ok(())
 }
@@ -353,22 +406,16 @@ async fn confirm_hand_over<H: JoinHost>(
     host: &H,
     held: &HeldLeases,
 ) -> Result<Vec<OtherMember>, JoinFailure> {
-    let me = (host.me(), host.epoch()?);
+    host.discard_copy()?;
     let members = participating_members(host)?;
-    for member in &members {
-        let subscription = subscription_name(me, (member.node, member.epoch));
-        let answer = held
-            .request_step(host, member, MemberStep::FindSlot { subscription })
-            .await?;
-        if answer == StepAnswer::Absent {
-            host.enter(JoinPhase::Leasing)?;
-            let text = format!(
-                "{} has dropped the slot of this node meanwhile",
-                member.name
-            );
-            return Err(JoinFailure(text));
-        }
+    if let Some(member) = hand_over::first_without_slot(host, held, &members).await? {
+        host.enter(JoinPhase::Leasing)?;
+        return Err(JoinFailure::new(format!(
+            "{} has dropped the slot of this node meanwhile",
+            member.name
+        )));
     }
+    held.announce_newer(host, MemberStep::FreezeSchema).await?;
     Ok(members)
 }
 
@@ -406,7 +453,7 @@ fn participating_members<H: JoinHost>(host: &H) -> Result<Vec<OtherMember>, Join
             Some(true) => members.push(OtherMember::of(record)),
             Some(false) => {}
             None => {
-                return Err(JoinFailure(format!(
+                return Err(JoinFailure::new(format!(
                     "{} is {}, and must be ready for a node to join",
                     record.name,
                     record.state.label()
@@ -460,7 +507,7 @@ pub fn refused_member<'a>(roster: &'a Roster, but: &[NodeId]) -> Option<&'a Node
 fn yield_to_refused<H: JoinHost>(host: &H, roster: &Roster) -> Result<(), JoinFailure> {
     let but: Vec<NodeId> = host.absent().into_iter().chain([host.me()]).collect();
     refused_member(roster, &but).map_or(Ok(()), |record| {
-        Err(JoinFailure(format!(
+        Err(JoinFailure::new(format!(
             "{} has to resynchronise first",
             record.name
         )))
@@ -484,7 +531,7 @@ fn choose_source<H: JoinHost>(
     // Changes of a removed node that arrive there after the hand-over would never reach this node.
     if let Some((member, gone)) = crate::cluster::roster::follower_of_removed(&roster) {
         let (member, gone) = (roster.name_of(member), roster.name_of(gone));
-        return Err(JoinFailure(format!(
+        return Err(JoinFailure::new(format!(
             "{member} still subscribes to {gone}, which was removed"
         )));
     }

@@ -64,7 +64,11 @@ pub(super) async fn run_preflight<H: JoinHost>(
     members: &[OtherMember],
 ) -> Result<(), JoinFailure> {
     let theirs = try_join_all(members.iter().map(|m| facts_of(host, held, m)));
-    let (own, theirs) = try_join(host.facts(), theirs).await?;
+    let (own, mut theirs) = try_join(host.facts(), theirs).await?;
+    // An empty node can wait for them.
+    theirs
+        .iter_mut()
+        .for_each(|(_, facts)| facts.blockers.clear());
     let mut problems = find_problems(&own, source, &theirs);
     problems.extend(try_extensions(host, &own, source, &theirs).await?);
     report_problems(host, problems)?;
@@ -157,7 +161,7 @@ fn report_problems<H: JoinHost>(host: &H, problems: Vec<JoinProblem>) -> Result<
         return Ok(());
     }
     let texts: Vec<String> = problems.into_iter().map(|problem| problem.text).collect();
-    Err(JoinFailure(texts.join("; ")))
+    Err(JoinFailure::new(texts.join("; ")))
 }
 
 pub(super) async fn facts_of<'a, H: JoinHost>(
@@ -172,7 +176,7 @@ pub(super) async fn facts_of<'a, H: JoinHost>(
         | StepAnswer::Position(_)
         | StepAnswer::Heartbeat(_)
         | StepAnswer::Origins(_)
-        | StepAnswer::Dump(_) => Err(JoinFailure(format!(
+        | StepAnswer::Dump(_) => Err(JoinFailure::new(format!(
             "{} is of another version",
             member.name
         ))),
@@ -259,14 +263,18 @@ fn check_headroom(name: &str, facts: &ServerFacts, problems: &mut Vec<JoinProble
             command: format!("COMMIT PREPARED or ROLLBACK PREPARED on {name}"),
         });
     }
-    for blocker in &facts.blockers {
-        problems.push(JoinProblem {
-            text: format!(
-                "{name} has an old transaction, and no slot can be created until it ends: {blocker}"
-            ),
-            command: format!("SELECT pg_terminate_backend(<pid>) on {name}, or wait for it"),
-        });
-    }
+    problems.extend(old_transactions(name, facts));
+}
+
+/// The transactions that a new slot waits for.
+pub(super) fn old_transactions(name: &str, facts: &ServerFacts) -> Vec<JoinProblem> {
+    let problem = |blocker| JoinProblem {
+        text: format!(
+            "{name} has an old transaction, and no slot can be created until it ends: {blocker}"
+        ),
+        command: format!("SELECT pg_terminate_backend(<pid>) on {name}, or wait for it"),
+    };
+    facts.blockers.iter().map(problem).collect()
 }
 
 /// Checks what the source and the copy must have in common.

@@ -16,8 +16,7 @@ use crate::ids::{Lsn, NodeId, subscription_name};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How long changes of this node may take to arrive on a member. Applications can't write here
-/// while the last ones do.
+/// How long a member may confirm none of this node's changes. Applications can't write here while the last ones are sent.
 const DRAIN_MAX: Duration = Duration::from_secs(120);
 
 /// How the names of files end that hold changes which other members have refused.
@@ -43,7 +42,7 @@ pub fn reinit_source(
             .get(&me)
             .is_some_and(|it| it.state == EdgeState::Replicating);
         if !follows || reach.get(&record.node) != Some(&Reach::Up) {
-            return Err(JoinFailure(format!(
+            return Err(JoinFailure::new(format!(
                 "its changes don't arrive on {}",
                 record.name
             )));
@@ -80,6 +79,7 @@ pub(super) async fn prepare_resync<H: JoinHost>(
     drain_own_changes(host, held, &following).await?;
     host.reached("drained").await;
     preflight::try_structure(host, &source).await?;
+    held.announce_newer(host, MemberStep::AllowSchema).await?;
     host.export().await?;
     if let Some(member) = refusing.first() {
         host.export_unsent(member).await?;
@@ -126,12 +126,18 @@ async fn drain_own_changes<H: JoinHost>(
     members: &[OtherMember],
 ) -> Result<(), JoinFailure> {
     let (heartbeat, position) = host.fence().await?;
-    let began = host.now();
     for member in members {
+        let mut silence = crate::deadline::Silence::default();
         while !has_confirmed_all(host, held, member, heartbeat, position).await? {
             // The next attempt exports what a member refuses by now.
-            if host.now().since(began) > DRAIN_MAX || refuses_own_changes(host, member) {
-                return Err(JoinFailure(format!(
+            if silence.observe(
+                host.confirmed(member).await?.min(Some(position)),
+                false,
+                host.now(),
+            ) > DRAIN_MAX
+                || refuses_own_changes(host, member)
+            {
+                return Err(JoinFailure::new(format!(
                     "the last changes of this node do not arrive on {}",
                     member.name
                 )));
@@ -150,7 +156,7 @@ async fn has_confirmed_all<H: JoinHost>(
     position: Lsn,
 ) -> Result<bool, JoinFailure> {
     let Some(confirmed) = host.confirmed(member).await? else {
-        return Err(JoinFailure(format!(
+        return Err(JoinFailure::new(format!(
             "this node's slot for {} is lost as well: the changes that {} lacks exist only here",
             member.name, member.name
         )));

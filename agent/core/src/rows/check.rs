@@ -1,11 +1,13 @@
 //! One round of the check: what was named is compared behind a fence. `repair` does the rest.
 
 use super::changing::find_missed;
+use super::claims::Claim;
 use super::repair::{DivergentRow, repair_all};
 use super::rule::{
     Reason, RowResolution, depends_on_deletes, from_healthy_node, resolve_by_node, resolve_row,
 };
 use super::{LARGE_ORDER_MAX, ORDER_MAX, ReadTime, RowState, Stamp};
+use crate::deadline::Patience;
 use crate::ids::NodeId;
 use crate::verify::{KEYS_MAX, Key, TABLES_AT_ONCE, split_into_batches};
 use futures_util::future::{Either, try_join_all};
@@ -101,6 +103,8 @@ pub struct Repair {
     pub read_at: ReadTime,
     /// Set if the version that was seen has lost a collision. The node then records it in full, as an incident.
     pub collision: Option<Collision>,
+    /// It stays valid for longer after earlier repairs have expired.
+    pub patience: Patience,
 }
 
 /// Two rows that a unique index or an exclusion constraint keeps apart, as seen from the one that loses.
@@ -149,7 +153,8 @@ impl Repair {
     #[must_use]
     pub fn order_max(&self) -> Duration {
         let right = self.right.as_ref();
-        right.map_or(ORDER_MAX, RightVersion::order_max)
+        self.patience
+            .limit(right.map_or(ORDER_MAX, RightVersion::order_max))
     }
 }
 
@@ -160,6 +165,8 @@ pub enum RepairOutcome {
     Done,
     /// The node holds something else by now, or somebody else is at work on it.
     Raced,
+    /// It has come too long after its reading.
+    Expired,
     /// Another row, with this key, has the same value of a unique column.
     Blocked(Key),
     /// The server refused it.
@@ -207,6 +214,19 @@ pub trait Rows: Sync {
         keys: &[Key],
         valid: Duration,
     ) -> impl Future<Output = Result<(), ComparisonFailure>> + Send;
+    /// For all repairs of this round.
+    fn patience(&self) -> Patience {
+        Patience::default()
+    }
+    /// Asks a node for the right to decide the collisions of a table. Returns whether this node has it there.
+    fn claim(
+        &self,
+        _node: NodeId,
+        _table: &str,
+        _claim: Claim,
+    ) -> impl Future<Output = Result<bool, ComparisonFailure>> + Send {
+        std::future::ready(Ok(true))
+    }
     /// Is a member missing among [`Rows::nodes`]? Then the others are no majority that could decide about a row.
     fn is_partial(&self) -> bool {
         false

@@ -71,12 +71,6 @@ impl ObservedRow {
             .eq(states.iter().map(|one| one.row))
     }
 
-    /// Is a node with a lower ID repairing it? Two that decide at different moments could choose different winners.
-    fn is_left_to_another<H: Rows>(&self, host: &H) -> bool {
-        let mut nodes = host.nodes().into_iter().zip(&self.states);
-        nodes.any(|(node, state)| node < host.me() && state.ordered)
-    }
-
     fn version_at(&self, index: usize) -> Option<Version> {
         self.states.get(index)?.row
     }
@@ -147,6 +141,7 @@ impl ObservedRow {
             rule: rule.to_owned(),
             read_at: *read_at,
             collision,
+            patience: host.patience(),
         };
         // That queues the row, so the next round finishes what an interruption leaves.
         host.ordering(table, std::slice::from_ref(&self.key), repair.order_max())
@@ -286,7 +281,9 @@ pub(super) async fn resolve_collision<H: Rows>(
                 winner: victory.row.key.clone(),
             },
             RepairOutcome::Refused(why) => Resolution::Refused(why),
-            RepairOutcome::Raced | RepairOutcome::Blocked(_) => Resolution::Open,
+            RepairOutcome::Raced | RepairOutcome::Blocked(_) | RepairOutcome::Expired => {
+                Resolution::Open
+            }
         },
     )
 }
@@ -313,7 +310,7 @@ async fn read_pair<'a, H: Rows>(
         .find(|it| conflicting.is_right_at(it.node_index))
         .unwrap_or(any);
     let index = blocked.node_index;
-    if own.is_left_to_another(host) || conflicting.version_at(index).is_none() {
+    if conflicting.version_at(index).is_none() {
         return Ok(None);
     }
     let is_still =
@@ -326,11 +323,6 @@ async fn read_pair<'a, H: Rows>(
             conflicting.read_again(host, table),
         )
         .await?;
-    }
-    // The other node may have begun during the fence, and with either row. Rows at rest give both the same winner.
-    let is_changing = !is_still || own.behind.is_some() || conflicting.behind.is_some();
-    if is_changing && (own.is_left_to_another(host) || conflicting.is_left_to_another(host)) {
-        return Ok(None);
     }
     let written = blocked.repair.right.as_ref().and_then(|right| right.stamp);
     // For a row at rest the rule has weighed the deletes already.

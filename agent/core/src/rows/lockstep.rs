@@ -3,7 +3,9 @@
 //! Each is resolved as if it were alone. Its calls wait here until no other one can continue, and are then sent together.
 
 use super::check::{ComparisonFailure, Content, Repair, RepairOutcome, Rows};
+use super::claims::{Claim, claim_all};
 use super::{ReadTime, RowState};
+use crate::deadline::Patience;
 use crate::ids::NodeId;
 use crate::verify::{KEYS_MAX, Key};
 use futures_channel::oneshot;
@@ -135,6 +137,11 @@ impl<'a, H: Rows> Lockstep<'a, H> {
             .fetches
             .send(|node, versions| async move { host.fetch(node, table, &versions).await });
         let orderings = self.orderings.send(|valid, keys| async move {
+            if !claim_all(host, table, Claim::Renew(valid)).await? {
+                return Err(ComparisonFailure(
+                    "another node has taken over its collisions".to_owned(),
+                ));
+            }
             let distinct = Vec::from_iter(BTreeSet::from_iter(keys.iter().cloned()));
             host.ordering(table, &distinct, valid)
                 .await
@@ -157,6 +164,10 @@ fn key_bytes(key: &Key) -> usize {
 impl<H: Rows> Rows for Lockstep<'_, H> {
     fn me(&self) -> NodeId {
         self.host.me()
+    }
+
+    fn patience(&self) -> Patience {
+        self.host.patience()
     }
 
     fn nodes(&self) -> Vec<NodeId> {

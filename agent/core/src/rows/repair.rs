@@ -3,10 +3,12 @@
 //! Must not decide which version is right: `rule` does.
 
 use super::check::{CheckedTable, ComparisonFailure, Repair, RepairOutcome, RightVersion, Rows};
+use super::claims::{Claim, claim_all};
 use super::collision::{BlockedRepair, Resolution, resolve_collision};
 use super::lockstep::Lockstep;
 use super::rule::RowResolution;
 use super::{ANY_VERSION, LARGE_ORDER_MAX, ORDER_MAX, ReadTime, RowState, Version};
+use crate::deadline::Patience;
 use crate::verify::Key;
 use futures_util::future::{join_all, try_join_all};
 use std::cmp::Reverse;
@@ -54,12 +56,13 @@ pub(super) async fn repair_all<H: Rows>(
     });
     for (keys, valid) in [(keys, ORDER_MAX), (large, LARGE_ORDER_MAX)] {
         if !keys.is_empty() {
-            host.ordering(table, &keys, valid).await?;
+            host.ordering(table, &keys, host.patience().limit(valid))
+                .await?;
         }
     }
     let nodes = host.nodes();
     let orders = nodes.iter().enumerate().map(|(index, node)| {
-        let repairs = repairs_for_node(wrong, &values, index);
+        let repairs = repairs_for_node(wrong, &values, index, host.patience());
         async move {
             let done = if repairs.is_empty() {
                 Ok(Vec::new())
@@ -100,7 +103,20 @@ pub(super) async fn repair_all<H: Rows>(
         }
         collisions.extend((!blocked.is_empty()).then_some((one, blocked)));
     }
-    resolve_all(host, table, collisions, round).await
+    if collisions.is_empty() {
+        return Ok(());
+    }
+    if claim_all(
+        host,
+        table,
+        Claim::Acquire(host.patience().limit(ORDER_MAX)),
+    )
+    .await?
+    {
+        // After an error a repair may still be in transit, so the claim has to expire.
+        resolve_all(host, table, collisions, round).await?;
+    }
+    claim_all(host, table, Claim::Release).await.map(drop)
 }
 
 /// Collisions that have a row in common are resolved one after the other, and all others together.
@@ -169,7 +185,10 @@ fn note_outcomes(
     }
     let problem = outcomes.iter().find_map(|(_, _, outcome)| match outcome {
         RepairOutcome::Refused(why) => Some(why.clone()),
-        RepairOutcome::Done | RepairOutcome::Raced | RepairOutcome::Blocked(_) => None,
+        RepairOutcome::Done
+        | RepairOutcome::Raced
+        | RepairOutcome::Expired
+        | RepairOutcome::Blocked(_) => None,
     });
     if let Some(problem) = problem {
         round.problems.insert(one.key.clone(), problem);
@@ -223,6 +242,7 @@ fn repairs_for_node(
     wrong: &[DivergentRow],
     values: &BTreeMap<Key, RightVersion>,
     index: usize,
+    patience: Patience,
 ) -> Vec<Repair> {
     let one = |one: &DivergentRow| {
         let is_wanted = one
@@ -245,6 +265,7 @@ fn repairs_for_node(
             rule: one.rule(),
             read_at: *one.read_at.get(index)?,
             collision: None,
+            patience,
         })
     };
     wrong.iter().filter_map(one).collect()

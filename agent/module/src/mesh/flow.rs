@@ -26,7 +26,7 @@ pub struct LoggedCommit {
 /// A WAL sender whose subscriber may slow writers.
 #[derive(Default)]
 pub struct Sender {
-    /// 0 if this place is free.
+    /// 0 if this place is free, and negated if the subscriber is joining.
     pub pid: AtomicI32,
     /// WAL records of average cost per second.
     pub rate: AtomicU64,

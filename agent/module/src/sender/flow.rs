@@ -45,10 +45,15 @@ impl Subscriber {
             let confirmed = pg_sys::MyWalSnd.as_ref().map_or(0, |sender| sender.apply);
             (pg_sys::MyProcPid, confirmed, pg_sys::GetXLogInsertRecPtr())
         };
-        let Some(own) = shared.senders.iter().find(|it| it.pid.load(Relaxed) == pid) else {
+        let Some(own) = shared
+            .senders
+            .iter()
+            .find(|it| it.pid.load(Relaxed).abs() == pid)
+        else {
             *self = Subscriber::default();
             return;
         };
+        self.follower.is_joining = own.pid.load(Relaxed) < 0;
         let sample = Sample {
             at: now as f64 / 1e6,
             position,

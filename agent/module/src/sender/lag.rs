@@ -52,6 +52,8 @@ pub struct Follower {
     /// The backlog that an outage has left. Only more than that slows writers.
     excused: f64,
     is_behind: bool,
+    /// A join ends only when its backlog is gone, so that must shrink even if it doesn't grow.
+    pub is_joining: bool,
 }
 
 impl Follower {
@@ -85,6 +87,9 @@ impl Follower {
         self.excused = self.excused.min(backlog);
         let recent_rate = self.apply_rate.filter(|rate| *rate > 0.0)?;
         let rate = expected_rate.unwrap_or(recent_rate);
+        if self.is_joining {
+            self.excused = (self.excused - rate * elapsed / 2.0).max(0.0);
+        }
         // The lag that a commit of this moment will have. The present lag would follow a limit only seconds later.
         let load = (backlog - self.excused) / rate / max_lag;
         if load < 1.0 / 3.0 || lag < max_lag / 5.0 {
@@ -201,6 +206,15 @@ mod tests {
         stream.run(5, 1000.0, 1200.0);
         assert!(stream.run(600, 1000.0, 0.0).0 > 0.999);
         assert!(stream.run(600, 1000.0, 1200.0).0 > 0.999);
+    }
+
+    #[test]
+    fn a_joiner_that_only_keeps_pace_catches_up() {
+        let mut stream = Stream::default();
+        stream.follower.is_joining = true;
+        stream.run(80, 1000.0, 0.0);
+        assert!(stream.run(180, 1000.0, 1000.0).0 > 0.45);
+        assert!(stream.run(10, 1000.0, 1000.0).1 < MAX_LAG);
     }
 
     #[test]

@@ -161,7 +161,10 @@ pub unsafe extern "C-unwind" fn control_flow(call: Call) -> pg_sys::Datum {
     }
     let slowest = shared.slowest_sender(now_us());
     let (pid, lag_ms) = slowest.map_or((0, 0), |it| {
-        (it.pid.load(Relaxed) as u64, it.lag_ms.load(Relaxed))
+        (
+            it.pid.load(Relaxed).unsigned_abs().into(),
+            it.lag_ms.load(Relaxed),
+        )
     });
     let numbers = [
         shared.commits.load(Relaxed),

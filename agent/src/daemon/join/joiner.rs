@@ -22,20 +22,18 @@ use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// A member that gives no lease for so long is down. One that restarts is back sooner.
-const DOWN_AFTER: Duration = Duration::from_secs(10);
-
 /// How long workers are given to start while pglogical's manager is woken.
 const STARTED_WITHIN: Duration = Duration::from_secs(2);
 
-/// A refusal is final, but for one that says "later".
 fn call_error(error: &PeerError) -> CallError {
-    if let PeerError::Refused { refusal, .. } = error
-        && refusal.code != "later"
-    {
-        return CallError::Refused(refusal.to_string());
+    let PeerError::Refused { refusal, .. } = error else {
+        return CallError::Unreachable(error.to_string());
+    };
+    match refusal.code.as_str() {
+        "later" | "late" => CallError::Slow(refusal.to_string()),
+        "fenced" => CallError::Expired(refusal.to_string()),
+        _ => CallError::Refused(refusal.to_string()),
     }
-    CallError::Unreachable(error.to_string())
 }
 
 impl Joiner<'_> {
@@ -115,11 +113,11 @@ impl JoinHost for Joiner<'_> {
     }
 
     /// Where dead members are replaced, a new machine waits for that.
-    fn is_down(&self, member: NodeId) -> bool {
+    fn is_down(&self, member: NodeId, after: Duration) -> bool {
         let now = self.now();
         let is_replaced = self.0.settings.policy.replace_after.is_some()
             && self.0.cluster.with_roster(|it| it.is_witness(member)) == Some(self.is_witness());
-        now.since(self.0.join.note_silence(member, now)) >= DOWN_AFTER && !is_replaced
+        now.since(self.0.join.note_silence(member, now)) >= after && !is_replaced
     }
 
     fn absent(&self) -> BTreeSet<NodeId> {
@@ -231,6 +229,36 @@ impl JoinHost for Joiner<'_> {
             .await
             .map_err(join_failure)?;
         Ok(self.1.lock().plan.insert(plan).snapshot.clone())
+    }
+
+    async fn is_snapshot_current(&self, source: &OtherMember) -> JoinResult<bool> {
+        let planned = self
+            .1
+            .lock()
+            .plan
+            .as_ref()
+            .map(|it| it.schema_changes.clone());
+        let server = crate::daemon::local::providers::member_server(self.0, source.node)
+            .map_err(join_failure)?;
+        Ok(planned == Some(server.schema_changes().await.map_err(join_failure)?))
+    }
+
+    async fn is_handed_over(&self, through: &str) -> JoinResult<bool> {
+        self.0
+            .postgres
+            .copier
+            .is_handed_over(through)
+            .await
+            .map_err(join_failure)
+    }
+
+    fn is_applying(&self) -> bool {
+        self.0.server.last_facts().is_some_and(|facts| {
+            facts
+                .subscriptions
+                .values()
+                .any(|it| it.order.is_in_transaction)
+        })
     }
 
     async fn copy_structure(&self, source: &OtherMember, dump: Option<Vec<u8>>) -> JoinResult<()> {

@@ -52,7 +52,7 @@ pub fn current_progress(node: &JoinContext) -> Option<Progress> {
 
 /// Joins whenever it is wanted. Runs until the task is dropped.
 pub async fn run(node: Arc<JoinContext>) {
-    let mut last = String::new();
+    let (mut last, mut patience) = (String::new(), pgaa_core::deadline::Patience::default());
     loop {
         node.join.requested().await;
         if node.join.take_reinit_request() {
@@ -77,8 +77,8 @@ pub async fn run(node: Arc<JoinContext>) {
             .with_roster(|roster| join_obstacle(roster, node.id()));
         let joiner = Joiner(&node, Mutex::default());
         let ended = match outdated.flatten() {
-            Some(obstacle) => Err(JoinFailure(obstacle)),
-            None => attempt_join(&joiner).await,
+            Some(obstacle) => Err(JoinFailure::new(obstacle)),
+            None => attempt_join(&joiner, &mut patience).await,
         };
         node.join.set_progress(None);
         match ended {
@@ -153,5 +153,5 @@ struct Attempt {
 }
 
 fn join_failure(error: impl Into<anyhow::Error>) -> JoinFailure {
-    JoinFailure(format!("{:#}", error.into()))
+    JoinFailure::new(format!("{:#}", error.into()))
 }

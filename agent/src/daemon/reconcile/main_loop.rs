@@ -48,6 +48,12 @@ const WAKE_PERIOD: Duration = Duration::from_millis(10);
 /// The time that workers get to start before the next observation, while pglogical's manager is woken.
 const WORKERS_START: Duration = Duration::from_millis(1500);
 
+/// The interval at which the status and the watchdog are renewed during a long turn.
+const RENEWAL: Duration = Duration::from_secs(2);
+
+/// Each statement has a deadline below this one, so a longer turn hangs.
+const TURN_MAX: Duration = Duration::from_hours(2);
+
 /// The loop and what it remembers.
 pub struct Reconciler {
     node: Arc<DaemonContext>,
@@ -148,7 +154,11 @@ impl Reconciler {
             prepare_settings(&node).await;
         }
         loop {
-            let pause = self.run_once().await;
+            let systemd = self.systemd.clone();
+            let pause = tokio::select! {
+                pause = self.run_once() => pause,
+                never = pet_watchdog(&systemd) => match never {},
+            };
             self.systemd.ready();
             self.systemd.watchdog();
             tokio::select! {
@@ -195,7 +205,9 @@ impl Reconciler {
             return IDLE_INTERVAL;
         }
         self.sync_roles(&observation).await;
-        let outcome = self.execute_plan(&plan, &observation.dsns).await;
+        let outcome = self
+            .report_during(Self::execute_plan(&node, &plan, &observation.dsns))
+            .await;
         self.note_outcome(&observation, &outcome);
         let started = enabled_subscriptions(&outcome.done);
         if !started.is_empty() {
@@ -210,6 +222,24 @@ impl Reconciler {
         );
         let inputs = observation.inputs(&node, &self.memory);
         reconcile::requeue_after(&inputs, &plan, &outcome, takes_over)
+    }
+
+    /// Keeps the status and the answers to load balancers current while an action takes long. Other nodes must not see half of an
+    /// action, so the record waits.
+    async fn report_during<T>(&mut self, work: impl Future<Output = T>) -> T {
+        let (node, mut work) = (Arc::clone(&self.node), std::pin::pin!(work));
+        loop {
+            if let Ok(outcome) = tokio::time::timeout(RENEWAL, &mut work).await {
+                return outcome;
+            }
+            let observation = self.observe().await;
+            let inputs = observation.inputs(&node, &self.memory);
+            let (plan, (_, home)) = (
+                make_plan(&inputs),
+                self.homes.decide(&node.for_failover, &inputs),
+            );
+            node.set_status(Arc::new(self.report(&observation, &plan, home)));
+        }
     }
 
     /// Takes the step of an upgrade that is due, and returns whether it has. A new agent may bring migrations and
@@ -265,9 +295,9 @@ impl Reconciler {
     /// Carries the plan out. pglogical's manager sleeps for up to a second, with its node locked,
     /// when it has looked too early for a worker that it started; enabling the next subscription
     /// would wait for that. So it is woken all the while.
-    async fn execute_plan(&self, plan: &Plan, dsns: &Dsns) -> PlanOutcome {
+    async fn execute_plan(node: &Arc<DaemonContext>, plan: &Plan, dsns: &Dsns) -> PlanOutcome {
         let names = enabled_subscriptions(&plan.actions);
-        let acting = act::perform_actions(&self.node, &plan.actions, dsns);
+        let acting = act::perform_actions(node, &plan.actions, dsns);
         if names.is_empty() {
             return acting.await;
         }
@@ -275,7 +305,7 @@ impl Reconciler {
             loop {
                 sleep(WAKE_PERIOD).await;
                 // If waking the manager fails, it wakes by itself later.
-                let _ = self.node.postgres.replication.wake_workers(&names).await;
+                let _ = node.postgres.replication.wake_workers(&names).await;
             }
         };
         tokio::select! {
@@ -450,6 +480,14 @@ impl Reconciler {
         }
         report
     }
+}
+
+async fn pet_watchdog(systemd: &Systemd) -> std::convert::Infallible {
+    for _ in 0..TURN_MAX.as_secs() / RENEWAL.as_secs() {
+        sleep(RENEWAL).await;
+        systemd.watchdog();
+    }
+    std::future::pending().await
 }
 
 async fn prepare_settings(node: &AgentState) {

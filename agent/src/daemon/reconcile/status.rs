@@ -217,6 +217,7 @@ fn collect_findings(node: &DaemonContext) -> Vec<Finding> {
     findings.extend(rows_findings(node));
     findings.extend(keyless::keyless_findings(&node.for_rows));
     findings.extend(node.failing_jobs.findings());
+    findings.extend(crate::deadlines::findings());
     findings
 }
 

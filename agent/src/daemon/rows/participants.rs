@@ -18,7 +18,7 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::sleep;
 
-/// How long a heartbeat may take from any member to any other.
+/// How long an edge may bring no heartbeat.
 const FENCE_MAX: Duration = Duration::from_secs(60);
 
 /// The interval at which the heartbeats' arrival is polled.
@@ -260,11 +260,11 @@ impl<'a> Participants<'a> {
         Ok(try_join_all(beats).await?.into_iter().collect())
     }
 
-    /// The first member, and whose heartbeat it lacks.
+    /// The first member, whose heartbeat it lacks, and the last one that it has.
     async fn first_lacking(
         &self,
         beats: &BTreeMap<NodeId, u64>,
-    ) -> Result<Option<(NodeId, NodeId)>, ComparisonFailure> {
+    ) -> Result<Option<(NodeId, NodeId, Option<u64>)>, ComparisonFailure> {
         let call = |member: &Member| self.compare(member.node, "", TableCompareRequest::Heartbeats);
         let answers = try_join_all(self.members.iter().map(call)).await?;
         for (member, answer) in self.members.iter().zip(answers) {
@@ -275,7 +275,7 @@ impl<'a> Participants<'a> {
                 arrived.get(*node).is_none_or(|have| have < *number)
             };
             if let Some((from, _)) = beats.iter().find(late) {
-                return Ok(Some((member.node, *from)));
+                return Ok(Some((member.node, *from, arrived.get(from).copied())));
             }
         }
         Ok(None)
@@ -296,9 +296,9 @@ impl<'a> Participants<'a> {
 
     async fn pass_fence(&self) -> Result<(), ComparisonFailure> {
         let beats = self.write_heartbeats().await?;
-        let began = self.node.clocks.mono();
-        while let Some((at, from)) = self.first_lacking(&beats).await? {
-            if self.node.clocks.mono().since(began) > FENCE_MAX {
+        let mut silence = pgaa_core::deadline::Silence::default();
+        while let Some(mark @ (at, from, _)) = self.first_lacking(&beats).await? {
+            if silence.observe(mark, false, self.node.clocks.mono()) > FENCE_MAX {
                 return Err(ComparisonFailure(format!(
                     "changes of {} need more than {} s to reach {}, so rows that differ can't be \
                      distinguished from late ones; see pgaa-agent topology",

@@ -7,7 +7,7 @@ use super::{
 };
 use crate::peer::types::{CheckAnswer, RowCheckRequest};
 use pgaa_core::rows::{
-    Collision, Content, ReadTime, Referrers, Repair, RepairOutcome, RightVersion, RowState,
+    Claim, Collision, Content, ReadTime, Referrers, Repair, RepairOutcome, RightVersion, RowState,
     RowValues, Stamp, ValuePart, Version, Winner,
 };
 use pgaa_core::verify::Key;
@@ -137,6 +137,7 @@ fn decode_repair(repair: wire::Repair) -> Decoded<Repair> {
         seen: repair.seen,
         right: repair.right.map(right).transpose()?,
         rule: repair.rule,
+        patience: pgaa_core::deadline::Patience::from_doublings(repair.doublings),
         read_at: decode_moment(repair.looked)?,
         collision: repair
             .winner
@@ -171,6 +172,7 @@ fn encode_repair(repair: &Repair) -> wire::Repair {
         winner_seen: winner.and_then(|winner| winner.seen),
         rule: encode_text(&repair.rule, SHORT_BYTES_MAX),
         looked: Some(encode_moment(repair.read_at)),
+        doublings: repair.patience.doublings(),
         winner: repair
             .collision
             .as_ref()
@@ -220,6 +222,7 @@ pub(in crate::peer) fn decode_row_check_request(
         Ask::Keyless(question) => RowCheckRequest::Keyless(keyless::decode_request(question)?),
         Ask::Referrers(of) => RowCheckRequest::Referrers(decode_key(of)?),
         Ask::Pending(_) => RowCheckRequest::Pending,
+        Ask::Claim(claim) => decode_claim(&claim)?,
     };
     Ok((request.table, question))
 }
@@ -250,6 +253,7 @@ pub(in crate::peer) fn encode_row_check_request(
         }
         RowCheckRequest::Keyless(request) => Ask::Keyless(keyless::encode_request(request)),
         RowCheckRequest::Referrers(of) => Ask::Referrers(encode_key(of)),
+        RowCheckRequest::Claim(from, claim) => Ask::Claim(encode_claim(*from, *claim)),
         RowCheckRequest::Pending => Ask::Pending(wire::StepDone {}),
     };
     wire::CheckRequest {
@@ -295,8 +299,38 @@ fn encode_row_state(state: &RowState) -> wire::SeenRow {
     }
 }
 
+fn decode_claim(claim: &wire::CollisionClaim) -> Decoded<RowCheckRequest> {
+    let kind = match std::time::Duration::from_millis(claim.valid_ms.into()) {
+        valid if valid.is_zero() => Claim::Release,
+        valid if claim.renews => Claim::Renew(valid),
+        valid => Claim::Acquire(valid),
+    };
+    Ok(RowCheckRequest::Claim(
+        super::decode_node("check.claim", &claim.node)?,
+        kind,
+    ))
+}
+
+fn encode_claim(from: pgaa_core::ids::NodeId, claim: Claim) -> wire::CollisionClaim {
+    let valid_ms = match claim {
+        Claim::Acquire(valid) | Claim::Renew(valid) => {
+            valid.as_millis().try_into().unwrap_or(u32::MAX)
+        }
+        Claim::Release => 0,
+    };
+    wire::CollisionClaim {
+        node: from.0.as_bytes().to_vec(),
+        valid_ms,
+        renews: matches!(claim, Claim::Renew(_)),
+    }
+}
+
+/// The text of a race that is an expiry. Agents up to 0.4.0 would refuse another outcome.
+const EXPIRED: &str = "expired";
+
 fn decode_repair_outcome(outcome: wire::RepairOutcome) -> Decoded<RepairOutcome> {
     Ok(match outcome.outcome {
+        RACED if outcome.text == EXPIRED => RepairOutcome::Expired,
         RACED => RepairOutcome::Raced,
         DONE => RepairOutcome::Done,
         REFUSED if outcome.text.len() <= TEXT_BYTES_MAX => RepairOutcome::Refused(outcome.text),
@@ -310,6 +344,7 @@ fn decode_repair_outcome(outcome: wire::RepairOutcome) -> Decoded<RepairOutcome>
 fn encode_repair_outcome(outcome: &RepairOutcome) -> wire::RepairOutcome {
     let (outcome, text, conflicting) = match outcome {
         RepairOutcome::Raced => (RACED, String::new(), None),
+        RepairOutcome::Expired => (RACED, EXPIRED.to_owned(), None),
         RepairOutcome::Done => (DONE, String::new(), None),
         RepairOutcome::Refused(why) => (REFUSED, encode_text(why, TEXT_BYTES_MAX), None),
         RepairOutcome::Blocked(conflicting) => {
@@ -390,6 +425,7 @@ pub(in crate::peer) fn decode_check_answer(reply: wire::CheckReply) -> Decoded<C
             )
         }
         Reply::Pending(count) => CheckAnswer::Pending(count),
+        Reply::Claimed(is_granted) => CheckAnswer::Claimed(is_granted),
         Reply::Referrers(wire::AllReferrers { keys }) => {
             let keys = limit_count("check.referrers", keys)?;
             CheckAnswer::Referrers(
@@ -430,6 +466,7 @@ pub(in crate::peer) fn encode_check_answer(answer: &CheckAnswer) -> wire::CheckR
             outcomes: outcomes.iter().map(encode_repair_outcome).collect(),
         }),
         CheckAnswer::Pending(count) => Reply::Pending(*count),
+        CheckAnswer::Claimed(is_granted) => Reply::Claimed(*is_granted),
         CheckAnswer::Referrers(found) => Reply::Referrers(wire::AllReferrers {
             keys: found.iter().map(encode_referrers).collect(),
         }),

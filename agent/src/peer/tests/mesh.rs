@@ -345,6 +345,7 @@ async fn what_is_said_of_rows_and_done_to_them_keeps_every_field() {
     let text = |value: &str| Some(value.to_owned());
     let values: RowValues = [("a".to_owned(), text("")), ("b".to_owned(), None)].into();
     let repair = |seen, right| Repair {
+        patience: pgaa_core::deadline::Patience::from_doublings(2),
         collision: Some(pgaa_core::rows::Collision {
             replacement: None,
             winner: vec!["7".to_owned()],

@@ -379,6 +379,7 @@ impl MeshHost for Host {
             })),
             RowCheckRequest::Part(..) => CheckAnswer::Part(None),
             RowCheckRequest::Keyless(_) => CheckAnswer::Keyless(Default::default()),
+            RowCheckRequest::Claim(..) => CheckAnswer::Claimed(true),
             RowCheckRequest::Pending => CheckAnswer::Pending(7),
             RowCheckRequest::Referrers(key) => CheckAnswer::Referrers(vec![referrers(&key)]),
         })

@@ -33,6 +33,14 @@ pub enum SqlError {
         /// How long it was waited for.
         after: Duration,
     },
+    /// The work goes on in the background, and a retry finds its result.
+    #[error("{what} waits for {on}")]
+    Waiting {
+        /// The work.
+        what: &'static str,
+        /// What delays it.
+        on: String,
+    },
     /// The server refused a statement.
     #[error("PostgreSQL refused {what}: {message} ({sqlstate}){}", detail_and_hint(.detail, .hint))]
     Refused {
@@ -110,9 +118,10 @@ impl SqlError {
     #[must_use]
     pub fn is_transient(&self) -> bool {
         match self {
-            SqlError::Unreachable { .. } | SqlError::TimedOut { .. } | SqlError::Lost { .. } => {
-                true
-            }
+            SqlError::Unreachable { .. }
+            | SqlError::TimedOut { .. }
+            | SqlError::Waiting { .. }
+            | SqlError::Lost { .. } => true,
             SqlError::Rejected { sqlstate, .. } => is_transient_class(sqlstate),
             SqlError::Refused { sqlstate, .. } => is_transient_class(sqlstate),
             SqlError::Unexpected { .. } | SqlError::AgentTooOld { .. } => false,

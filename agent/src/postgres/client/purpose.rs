@@ -44,9 +44,6 @@ pub(in crate::postgres) enum Purpose {
     Bell,
 }
 
-/// How long one statement of a copy may take: building an index over a large table is one.
-const COPY_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
-
 struct Limits {
     statement_ms: u64,
     lock_ms: u64,
@@ -130,26 +127,9 @@ impl Purpose {
         }
     }
 
-    /// The client's timeout. It is a little longer than the server's, and so only ends the wait for a server that
-    /// hangs.
-    pub(in crate::postgres) fn client_timeout(self) -> Duration {
-        match self {
-            Purpose::Copy | Purpose::Trial | Purpose::CompareWhole => COPY_TIMEOUT,
-            Purpose::Observe
-            | Purpose::Change
-            | Purpose::Long
-            | Purpose::Compare
-            | Purpose::Decode
-            | Purpose::Repair
-            | Purpose::Queue
-            | Purpose::Apply
-            | Purpose::Beat
-            | Purpose::WriteBack
-            | Purpose::Refresh
-            | Purpose::Record
-            | Purpose::Lease
-            | Purpose::Bell => Duration::from_millis(self.limits().statement_ms + 1_500),
-        }
+    /// The deadline of a statement's first attempt; `None` if it takes as long as it takes.
+    pub(in crate::postgres) fn first_limit(self) -> Option<Duration> {
+        Some(Duration::from_millis(self.limits().statement_ms)).filter(|it| !it.is_zero())
     }
 
     /// As a value of the parameter.

@@ -5,8 +5,10 @@
 
 use super::error::{SqlError, rejection_message};
 use super::purpose::Purpose;
+use crate::deadlines::TimedAttempt;
 use bytes::Bytes;
 use parking_lot::Mutex;
+use pgaa_core::deadline::Patience;
 use std::any::Any;
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -20,6 +22,12 @@ use tokio_postgres::{Client, Config, CopyInSink, NoTls, Row, Statement};
 
 /// The name every connection of ours shows in `pg_stat_activity`.
 pub const APPLICATION_NAME: &str = "pgaa-agent";
+
+/// The client waits this much longer than the server, and so only ends the wait for a server that hangs.
+const SERVER_SLACK: Duration = Duration::from_millis(1_500);
+
+/// Building an index over a large table is one statement.
+const UNLIMITED: Duration = Duration::from_hours(7 * 24);
 
 /// One statement from `sql/`, with the file's name for messages.
 #[derive(Debug, Clone, Copy)]
@@ -234,12 +242,42 @@ impl Session {
         } else {
             self.purpose
         };
-        let after = purpose.client_timeout();
+        let attempt = TimedAttempt::start(what, purpose.first_limit().unwrap_or(UNLIMITED));
+        // A repair has its own expiry, which must hold.
+        let is_extended = attempt.patience > Patience::default()
+            && purpose.first_limit().is_some()
+            && purpose != Purpose::Repair;
+        let limit = if is_extended {
+            attempt.limit()
+        } else {
+            purpose.first_limit().unwrap_or(UNLIMITED)
+        };
+        let extend = async {
+            if is_extended {
+                // It is pipelined ahead of the statement, which then fails for the same reason.
+                let _ = self
+                    .client
+                    .batch_execute(&format!("SET statement_timeout = {}", limit.as_millis()))
+                    .await;
+            }
+        };
         self.mark_dirty();
-        let result = tokio::time::timeout(after, work)
-            .await
-            .map_err(|_| SqlError::TimedOut { what, after })?
-            .map_err(|source| SqlError::from_driver(what, after, source))?;
+        let outcome = tokio::time::timeout(
+            limit + SERVER_SLACK,
+            futures_util::future::join(extend, work),
+        )
+        .await;
+        let after = attempt.elapsed();
+        let outcome = outcome
+            .map_err(|_| SqlError::TimedOut { what, after })
+            .and_then(|((), it)| it.map_err(|source| SqlError::from_driver(what, after, source)));
+        match &outcome {
+            // A lock's timeout is shorter, and more time would only block others for longer.
+            Err(SqlError::TimedOut { .. }) if after >= limit => attempt.note_expiry(),
+            Err(_) => {}
+            Ok(_) => attempt.note_success(),
+        }
+        let result = outcome?;
         self.unfinished.fetch_sub(1, Ordering::Relaxed);
         Ok(result)
     }

@@ -178,13 +178,23 @@ impl Copier {
     pub async fn try_structure(&self, script: &str) -> Result<Option<String>, SqlError> {
         // The session is not used again, and its end is the rollback.
         let session = self.pool.open(Purpose::Trial).await?;
-        let (begin, public) = (sql!("trial_begin"), sql!("public_schema"));
-        session.script(begin.name, begin.text).await?;
-        session
-            .execute_generated(&sql!("user_objects_drop_ddl"), &[])
-            .await?;
-        session.script(public.name, public.text).await?;
-        let Err(error) = session.script("restoring it", script).await else {
+        let (fits, begin, public) = (
+            sql!("trial_fits"),
+            sql!("trial_begin"),
+            sql!("public_schema"),
+        );
+        if !scalar::<bool>(fits.name, &session.row(&fits, &[]).await?)? {
+            return Ok(None);
+        }
+        let trial = async {
+            session.script(begin.name, begin.text).await?;
+            session
+                .execute_generated(&sql!("user_objects_drop_ddl"), &[])
+                .await?;
+            session.script(public.name, public.text).await?;
+            session.script("restoring it", script).await
+        };
+        let Err(error) = trial.await else {
             return Ok(None);
         };
         let SqlError::Refused { sqlstate, .. } = &error else {
@@ -269,6 +279,16 @@ impl Copier {
         }
         session.commit().await?;
         Ok(())
+    }
+
+    /// Has [`Copier::hand_over`] been committed?
+    pub async fn is_handed_over(&self, through: &str) -> Result<bool, SqlError> {
+        Ok(self
+            .pool
+            .pooled(Purpose::Change)
+            .optional_row(&sql!("handed_over"), &[&through])
+            .await?
+            .is_some())
     }
 
     /// The newest heartbeat of each node that has arrived: its epoch and number.
@@ -360,9 +380,15 @@ impl Copier {
 
     /// Drops the user's schemas, before a copy starts over.
     pub async fn drop_user_objects(&self) -> Result<(), SqlError> {
-        let session = self.pool.take(Purpose::Long).await?;
-        session.begin().await?;
+        let (session, _resting) = (
+            self.pool.take(Purpose::Copy).await?,
+            self.suspend_schema_observation(),
+        );
         session.rows(&sql!("positions_keep"), &[]).await?;
+        session
+            .execute_generated(&sql!("user_relations_drop_ddl"), &[])
+            .await?;
+        session.begin().await?;
         session
             .execute_generated(&sql!("user_objects_drop_ddl"), &[])
             .await?;

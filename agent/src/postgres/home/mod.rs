@@ -145,7 +145,7 @@ impl Home {
         let sql = sql!("sequence_values");
         scalar(
             sql.name,
-            &self.pool.pooled(Purpose::Lease).row(&sql, &[]).await?,
+            &self.pool.pooled(Purpose::Record).row(&sql, &[]).await?,
         )
     }
 

@@ -120,7 +120,7 @@ impl Replication {
         Ok(name)
     }
 
-    /// Creates a slot for pglogical's plug-in. It waits for the transactions that run. Idempotent:
+    /// Creates a slot for pglogical's plug-in. It fails with [`SqlError::Waiting`] until the running transactions have ended. Idempotent:
     /// a slot that is there stays; one that is lost, or another plug-in's, is refused.
     pub async fn create_slot(&self, name: &str) -> Result<Slot, SqlError> {
         let session = self.pool.take(Purpose::Long).await?;
@@ -143,10 +143,8 @@ impl Replication {
                 existed: true,
             }
         } else {
-            let create = sql!("slot_create");
-            let row = session.row(&create, &[&name]).await?;
             Slot {
-                position: to_lsn(scalar(create.name, &row)?),
+                position: self.create_missing_slot(&session, name).await?,
                 existed: false,
             }
         };

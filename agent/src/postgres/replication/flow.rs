@@ -12,11 +12,12 @@ impl Replication {
         &self,
         max_lag_s: Option<u16>,
         subscribers: &[&str],
+        joiners: &[&str],
     ) -> Result<FlowReading, SqlError> {
         let (sql, session) = (sql!("flow_control"), self.pool.pooled(Purpose::Observe));
         let (wanted, default) = (max_lag_s.map(i32::from), i32::from(DEFAULT_MAX_LAG_S));
         let row = session
-            .row(&sql, &[&wanted, &subscribers, &default])
+            .row(&sql, &[&wanted, &subscribers, &default, &joiners])
             .await?;
         let count =
             |name| column::<Option<i64>>(sql.name, &row, name).map(|it| it.map(i64::unsigned_abs));

@@ -4,10 +4,11 @@ pub(super) mod durability;
 pub(super) mod edges;
 mod flow;
 pub(super) mod heartbeat;
+pub(super) mod new_slots;
 pub(super) mod own_slots;
 pub(super) mod receivers;
 pub(super) mod routes;
-pub(super) mod slot_times;
+mod slot_times;
 pub mod streams;
 
 use crate::config::Settings;

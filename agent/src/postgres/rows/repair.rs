@@ -90,7 +90,9 @@ impl Rows {
                         RepairOutcome::Blocked(conflicting) => {
                             waiting.entry(conflicting.clone()).or_default().push(index);
                         }
-                        RepairOutcome::Raced | RepairOutcome::Refused(_) => {}
+                        RepairOutcome::Raced
+                        | RepairOutcome::Refused(_)
+                        | RepairOutcome::Expired => {}
                     }
                     if let Some(place) = outcomes.get_mut(index) {
                         *place = outcome;

@@ -163,16 +163,24 @@ impl Source {
     /// Makes the logical slot `slot` on the source, with a snapshot of exactly its position.
     /// `slot` is a name that pglogical made: letters, digits and underscores.
     pub async fn export(&self, slot: &str) -> Result<Snapshot, SourceError> {
-        self.exported(&format!("\"{slot}\"")).await
+        self.exported(&format!("\"{slot}\""), ("lock_timeout", "0"))
+            .await
     }
 
     /// Exports a snapshot with a temporary slot.
     pub async fn export_temporary(&self, slot: &str) -> Result<Snapshot, SourceError> {
-        self.exported(&format!("\"{slot}\" TEMPORARY")).await
+        self.exported(&format!("\"{slot}\" TEMPORARY"), LOCK_TIMEOUT)
+            .await
     }
 
-    async fn exported(&self, slot: &str) -> Result<Snapshot, SourceError> {
-        let mut session = self.connect(&[("replication", "database")]).await?;
+    async fn exported(
+        &self,
+        slot: &str,
+        lock_timeout: (&str, &str),
+    ) -> Result<Snapshot, SourceError> {
+        let mut session = self
+            .connect(&[("replication", "database"), lock_timeout])
+            .await?;
         let statement =
             format!("CREATE_REPLICATION_SLOT {slot} LOGICAL pglogical_output EXPORT_SNAPSHOT");
         let rows = session.query(&statement).await?;

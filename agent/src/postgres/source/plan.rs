@@ -14,6 +14,9 @@ pub struct CopyPlan {
     pub snapshot: String,
     /// The position of that slot.
     pub position: Lsn,
+    /// [`Source::schema_changes`] under that snapshot.
+    #[serde(default)]
+    pub schema_changes: String,
     /// Statements for the database's owner and privileges, and for what the mesh sends.
     pub settings: Vec<String>,
     /// Statements that add foreign keys in place of `pg_restore`, by their OIDs on the source.
@@ -61,6 +64,7 @@ impl Source {
         ))
         .await?;
         wire.send_query(sql!("source_has").text).await?;
+        wire.send_query(sql!("source_changes").text).await?;
         wire.read_rows().await?;
         let snapshot = read_texts(&mut wire).await?.concat();
         let has: Vec<bool> = read_texts(&mut wire)
@@ -74,6 +78,7 @@ impl Source {
         let mut plan = CopyPlan {
             snapshot,
             position: exported.position,
+            schema_changes: read_texts(&mut wire).await?.concat(),
             settings: Vec::new(),
             foreign_keys: BTreeMap::new(),
             pending_detaches: BTreeMap::new(),
@@ -87,6 +92,11 @@ impl Source {
         read_catalogs(&mut wire, &mut plan, has_steps).await?;
         wire.send_query(sql!("snapshot_hold").text).await?;
         Ok(plan)
+    }
+
+    /// A number that rises with each schema change.
+    pub async fn schema_changes(&self) -> Result<String, SourceError> {
+        self.query_text(sql!("source_changes").text).await
     }
 
     /// Lets the source vacuum again.

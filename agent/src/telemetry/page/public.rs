@@ -88,6 +88,7 @@ fn generic_summary(code: FindingCode) -> Option<&'static str> {
         | Code::MemberLeftBehind
         | Code::NodeSick
         | Code::PagesDamaged
+        | Code::DeadlineExpired
         | Code::CertificateExpires
         | Code::SpoolFilling
         | Code::EdgeDown

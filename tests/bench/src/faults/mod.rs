@@ -100,9 +100,14 @@ fn measure(cluster: &Cluster, system: System, fault: Fault, patroni: &str) -> Re
         }
     }
     if system == System::Patroni {
-        example = example
-            .replace("GET /home", "GET /primary")
-            .replace("GET /writable?without_home", "GET /standby-leader");
+        // Patroni has only the first of the example's routes.
+        let lines = EXAMPLE
+            .lines()
+            .take_while(|it| !it.starts_with("backend"))
+            .filter(|it| !it.contains("track"));
+        example = lines
+            .map(|it| it.replace("GET /home", "OPTIONS /primary") + "\n")
+            .collect();
     } else {
         cluster.boot(&members)?;
     }

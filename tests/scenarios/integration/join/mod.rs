@@ -5,15 +5,14 @@ mod absent;
 pub(crate) mod crashes;
 mod interrupted;
 mod obstacles;
+mod progress;
 mod refusals;
 mod reparsed;
 
 use crate::last_write::await_rows;
 use crate::{ASSEMBLY_MAX, seconds};
 use anyhow::{Context, Result, ensure};
-use pgaa_core::cluster::record::JoinPhase;
 use pgaa_core::cluster::state::NodeState;
-use pgaa_harness::answers::await_admin_answer;
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::load::{Load, Rate, Workload, await_equality, create_tables};
 use pgaa_harness::node::{DATABASE, Node};
@@ -163,8 +162,6 @@ fn a_mesh_grows_from_two_to_five_under_a_low_load() -> Result<()> {
     grow(Workload::Own, Rate::PerSecond(25))
 }
 
-/// At saturation a stream is behind for as long as it lasts, and a joiner never catches up; so
-/// the copy and the beginning of the join see it, and the rest a load that can be followed.
 #[test]
 fn a_node_joins_a_saturated_mesh() -> Result<()> {
     play_unstarted(3, |cluster| {
@@ -172,18 +169,8 @@ fn a_node_joins_a_saturated_mesh() -> Result<()> {
         let [_, _, c] = cluster.each()?;
         let storm = Load::start(&nodes, Workload::Own, Rate::Saturating)?;
         sleep(LOAD_BEFORE);
-        cluster.boot(&[c])?;
-        cluster.eventually(JOIN_MAX, "c follows its source", |_| {
-            let report = c.status()?;
-            let phase = report.node.phase;
-            ensure!(phase >= Some(JoinPhase::CatchingUp), "{phase:?}");
-            Ok(())
-        })?;
-        sleep(LOAD_AFTER);
+        join(cluster, c)?;
         storm.stop()?;
-        let load = Load::start(&nodes, Workload::Own, Rate::PerSecond(50))?;
-        ready(cluster, c)?;
-        load.stop()?;
         let nodes: Vec<&Node> = cluster.nodes().iter().collect();
         let rows = await_own_rows(cluster, &nodes)?;
         eprintln!("          {rows} customers on each of 3 nodes");
@@ -207,12 +194,6 @@ fn a_node_joins_through_a_source_that_lags() -> Result<()> {
         let mut locks = 0;
         while d.status().is_err() || d.status()?.node.state != NodeState::Ready {
             source.sql(LOCK)?;
-            // Flow control delays nobody for a node that waits for a lock, so without a pause its lag would only grow.
-            let released = source.sql("select now()")?;
-            let behind = format!(
-                "select count(*) from pgaa.heartbeat where sent_at < '{released}'::timestamptz - interval '2 s'"
-            );
-            await_admin_answer(cluster, &[source], &behind, "0")?;
             locks += 1;
             ensure!(
                 locks < 40,

@@ -33,24 +33,71 @@ fn refused(node: &Node, statement: &str) -> Result<()> {
 }
 
 #[test]
-fn the_schema_stays_as_it_is_during_the_hand_over() -> Result<()> {
+fn the_schema_is_frozen_only_after_the_hand_over() -> Result<()> {
     play_unstarted(3, |cluster| {
         let [a, b] = mesh(cluster, 2)?[..] else {
             anyhow::bail!("two founders are expected");
         };
         let [_, _, c] = cluster.each()?;
         c.hold("prepared")?;
+        c.hold("stopped")?;
+        c.hold("handed_over")?;
         cluster.boot(&[c])?;
-        held(cluster, c, "prepared")?;
+        // These reach it through its source, and then directly.
+        for point in ["prepared", "stopped"] {
+            held(cluster, c, point)?;
+            for (author, writer) in [(a, b), (b, a)] {
+                let column = format!("{point}_{}", author.name());
+                author.application_sql(&format!("alter table shared add {column} int"))?;
+                cluster.await_schema_on(author, &[a, b])?;
+                writer.application_sql(&format!("update shared set {column} = 1"))?;
+            }
+            c.let_go(point)?;
+        }
+        held(cluster, c, "handed_over")?;
         refused(b, "drop index public.orders_by_customer")?;
         a.sql("create temporary table mine (id int); drop table mine")?;
-        c.let_go("prepared")?;
+        c.let_go("handed_over")?;
         ready(cluster, c)?;
+        pgaa_harness::answers::await_answer(
+            cluster,
+            &[a, b, c],
+            "select sum(prepared_a + prepared_b + stopped_a + stopped_b) from shared",
+            "2000",
+        )?;
         b.application_sql("create table public.news (id int primary key)")?;
         cluster.eventually(seconds(20), "the new table is replicated", |cluster| {
             cluster.replicates(&["public.news"])
         })?;
         Ok(())
+    })
+}
+
+#[test]
+fn a_finished_copy_survives_an_expired_freeze_and_the_restart_of_all_members() -> Result<()> {
+    play_unstarted(3, |cluster| {
+        let founders = mesh(cluster, 2)?;
+        let all @ [a, _, c] = cluster.each()?;
+        c.hold("handed_over")?;
+        cluster.boot(&[c])?;
+        held(cluster, c, "handed_over")?;
+        let table = "select 'public.shared'::regclass::oid";
+        let copied = c.sql(table)?;
+        c.kill9_agent()?;
+        cluster.eventually(seconds(60), "the schema may change again", |_| {
+            a.application_sql("create table news (id int primary key); insert into news values (7)")
+                .map(drop)
+        })?;
+        founders.iter().try_for_each(|it| it.kill9_all())?;
+        c.let_go("handed_over")?;
+        c.start_agent()?;
+        founders
+            .iter()
+            .try_for_each(|it| it.start_postgres().and(it.start_agent()))?;
+        ready(cluster, c)?;
+        ensure!(c.sql(table)? == copied, "it was copied again");
+        pgaa_harness::answers::await_answer(cluster, &all, "table news", "7")?;
+        await_first_rows(cluster, &all)
     })
 }
 
@@ -70,15 +117,20 @@ fn a_joiner_that_is_gone_leaves_nothing() -> Result<()> {
         }
         c.kill9_agent()?;
         c.kill9_postmaster()?;
-        cluster.eventually(seconds(40), "what was made for it is dropped", |_| {
-            for node in &founders {
-                let slots = node.sql(
+        cluster.eventually(
+            seconds(340),
+            "what was made for it is dropped after the grace",
+            |_| {
+                std::thread::sleep(seconds(5));
+                for node in &founders {
+                    let slots = node.sql(
                     "select count(*) from pg_replication_slots where plugin = 'pglogical_output'",
                 )?;
-                ensure!(slots == "1", "{}: {slots} slots", node.name());
-            }
-            Ok(())
-        })?;
+                    ensure!(slots == "1", "{}: {slots} slots", node.name());
+                }
+                Ok(())
+            },
+        )?;
         cluster.eventually(seconds(10), "the schema may change again", |_| {
             founders[0]
                 .application_sql("create table if not exists public.news (id int primary key)")?;
@@ -96,7 +148,7 @@ fn a_joiner_that_is_gone_leaves_nothing() -> Result<()> {
 }
 
 /// A member that has promised to keep the joiner's slot does so when the lease runs out; one that
-/// has not drops it, and the joiner starts over.
+/// has not drops it after the grace, and the joiner starts over.
 #[test]
 fn a_member_keeps_what_it_has_promised() -> Result<()> {
     play_unstarted(3, |cluster| {
@@ -106,13 +158,20 @@ fn a_member_keeps_what_it_has_promised() -> Result<()> {
         cluster.boot(&[c])?;
         held(cluster, c, "committed")?;
         c.kill9_agent()?;
-        cluster.eventually(seconds(40), "both leases have run out", |_| {
-            for node in &founders {
-                let log = node.agent_log();
-                ensure!(log.contains("lease_expired"), "not on {}", node.name());
-            }
-            Ok(())
-        })?;
+        cluster.eventually(
+            seconds(340),
+            "both leases have run out, and then the grace of one",
+            |_| {
+                ensure!(
+                    founders
+                        .iter()
+                        .map(|it| it.agent_log().matches("lease_expired").count())
+                        .sum::<usize>()
+                        == 3
+                );
+                Ok(())
+            },
+        )?;
         let mut kept = Vec::new();
         for node in &founders {
             kept.push(node.sql(

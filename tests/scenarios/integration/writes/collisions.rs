@@ -88,11 +88,8 @@ fn rows_that_are_being_written_end_as_one_on_all_nodes() -> Result<()> {
         )?;
         load.stop()?;
         await_checked(cluster, &all)?;
-        // A write in transit can bring a loser back, so the row that has the value in the end may be on record too.
         let lost = all[0].sql(
-            "select count(distinct key) filter (where kind = 'removed' and key[1] not in (select id::text from public.device)),
-                    count(distinct key) filter (where kind = 'undone' and key[1] in (select mail from public.person))
-               from pgaa.open_incidents()",
+            "select count(distinct key) filter (where kind = 'removed'), count(distinct key) filter (where kind = 'undone') from pgaa.open_incidents()",
         )?;
         ensure!(
             lost == "2|2",

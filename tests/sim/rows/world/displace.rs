@@ -48,6 +48,7 @@ impl World {
                 right,
                 rule: String::new(),
                 read_at: repair.read_at,
+                patience: repair.patience,
                 collision: None,
             };
             return self.repair(at, &repair);

@@ -5,6 +5,7 @@ use super::host::{
 };
 use super::voter::{Vote, answer_request, vote_of};
 use super::{Floor, PHASE_MAX, RETRY};
+use crate::deadline::Silence;
 use crate::ids::{Lsn, NodeId};
 use crate::quorum::is_majority;
 use futures_util::future::{join, join_all, select};
@@ -177,16 +178,13 @@ pub(super) async fn catch_up<F: Future<Output = Option<Positions>>>(
     needed: &Positions,
     read: impl Fn() -> F,
 ) -> Result<(), Obstacle> {
-    let mut last = (None, host.now());
+    let mut silence = Silence::default();
     loop {
         let has = read().await.ok_or(Obstacle::Unable(node))?;
         let Some(author) = first_lacking_author(node, &has, needed) else {
             return Ok(());
         };
-        let progress = Some((author, has.get(&author).copied()));
-        if progress != last.0 {
-            last = (progress, host.now());
-        } else if host.now().since(last.1) > STALL_MAX {
+        if silence.observe((author, has.get(&author).copied()), false, host.now()) > STALL_MAX {
             return Err(Obstacle::Behind { node, author });
         }
         host.sleep(RETRY).await;
@@ -277,7 +275,10 @@ async fn open_term(
     host.describe(Some(me)).await.ok_or(Obstacle::Unable(me))?;
     hold().await.ok_or(Obstacle::Unable(me))?;
     // No earlier lease is valid any more. So these positions cover every commit that was acknowledged with a copy.
-    let fences = Answers::gather_answers(host, HomeRequest::Fence).await;
+    let fenced = async { Some(Answers::gather_answers(host, HomeRequest::Fence).await) };
+    let fences = run_while_holding(host, fenced, hold)
+        .await
+        .ok_or(Obstacle::Unable(me))?;
     fences.require_majority(|answer| answer.positions.is_some())?;
     fences
         .of
@@ -350,11 +351,11 @@ async fn open_term(
 }
 
 /// Runs `work`, and calls `hold` meanwhile. Fails as soon as that does.
-async fn run_while_holding<T, F: Future<Output = Option<T>>>(
+async fn run_while_holding<R, T, F: Future<Output = Option<T>>>(
     host: &impl HomeLeaseHost,
-    work: impl Future<Output = Option<()>>,
+    work: impl Future<Output = Option<R>>,
     hold: impl Fn() -> F,
-) -> Option<()> {
+) -> Option<R> {
     let held = async {
         loop {
             host.sleep(PHASE_MAX / 5).await;

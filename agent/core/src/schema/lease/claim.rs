@@ -4,6 +4,7 @@
 //! [`LeaseClaim::next_wake`].
 
 use super::{Denial, HOLD, RequestKind, SchemaRequest, SchemaResponse, Term};
+use crate::deadline::Patience;
 use crate::ids::{NodeId, Ordinal};
 use crate::quorum::majority_of;
 use crate::time::Mono;
@@ -16,8 +17,12 @@ const RENEWAL: Duration = Duration::from_secs(2);
 /// The lease is kept for so long after its last use: the next transaction of a migration finds it.
 const KEPT: Duration = Duration::from_secs(2);
 
-/// How long the answers to a question are awaited.
+/// How long the answers to a question are awaited, at first and at most. A later grant would expire before its renewal.
 const ROUND: Duration = Duration::from_secs(1);
+const ROUND_MAX: Duration = Duration::from_secs(4);
+
+/// How long transactions keep their work and their locks while the lease is expired.
+const LAPSE_MAX: Duration = Duration::from_secs(300);
 
 /// How long a node that has a majority waits for the end marks of earlier leases. It keeps others
 /// from the lease meanwhile.
@@ -132,9 +137,18 @@ struct HeldLease {
     renewed: Option<Mono>,
     used: Mono,
     awaited: bool,
+    /// The members that have granted a later lease, and so will never renew this one.
+    superseded: BTreeSet<NodeId>,
 }
 
 impl HeldLease {
+    /// A majority that renews an expired lease proves that no other node has had one since.
+    fn may_resume(&self, voters: &LeaseVoters<'_>, now: Mono) -> bool {
+        let willing = voters
+            .counted_voters()
+            .filter(|it| !self.superseded.contains(it));
+        willing.count() >= voters.majority() && now.since(self.granted_until(voters)) < LAPSE_MAX
+    }
     /// The time until which a majority keeps its grants, with the margin.
     fn granted_until(&self, voters: &LeaseVoters<'_>) -> Mono {
         let mut asked: Vec<Mono> = voters
@@ -177,6 +191,7 @@ pub struct LeaseClaim {
     /// The last one that this node held.
     last: Term,
     pause: Duration,
+    patience: Patience,
     obstacle: Option<LeaseObstacle>,
 }
 
@@ -204,6 +219,7 @@ impl LeaseClaim {
                 published: found.until,
                 opened: now,
                 renewed: None,
+                superseded: BTreeSet::new(),
                 used: now,
                 awaited: false,
             }),
@@ -213,6 +229,7 @@ impl LeaseClaim {
             newest: last,
             last,
             pause: RETRY,
+            patience: Patience::default(),
             obstacle: None,
         }
     }
@@ -296,14 +313,19 @@ impl LeaseClaim {
             Phase::Rest { .. } if !observation.waiting => None,
             Phase::Rest { retry } => Some(*retry),
             Phase::Requesting(pending) if is_granted(pending, voters) => Some(now.plus(POLL_MARK)),
-            Phase::Requesting(pending) => Some(pending.sent_at.plus(ROUND)),
+            Phase::Requesting(pending) => Some(pending.sent_at.plus(self.round())),
             Phase::Held(held) if held.awaited || voters.awaited => Some(now.plus(POLL_AWAITED)),
             Phase::Held(held) => {
                 let lost = held.granted_until(voters).max(held.patience);
-                Some(now.plus(POLL_PERIOD).min(lost))
+                let next = now.plus(POLL_PERIOD);
+                Some(if lost > now { next.min(lost) } else { next })
             }
             Phase::Lost(_) => Some(now.plus(POLL_PERIOD)),
         }
+    }
+
+    fn round(&self) -> Duration {
+        self.patience.limit(ROUND).min(ROUND_MAX)
     }
 
     fn request_lease(&mut self, voters: &LeaseVoters<'_>, now: Mono) -> Vec<LeaseAction> {
@@ -335,6 +357,8 @@ impl LeaseClaim {
             }
             Phase::Held(held) if held.term == term => {
                 held.awaited |= answer.awaited;
+                held.superseded
+                    .extend((answer.newest > term).then_some(from));
                 if answer.denial.is_none() {
                     let granted = held.grants.entry(from).or_insert(sent_at);
                     *granted = sent_at.max(*granted);
@@ -379,8 +403,11 @@ impl LeaseClaim {
         let outdated = |answer: &SchemaResponse| answer.denial == Some(Denial::Outdated);
         let is_outdated = pending.answers.values().any(outdated);
         let may_win = voters.counted_voters().filter(open).count() >= voters.majority();
-        if late < ROUND && may_win && !is_outdated {
-            return Vec::new();
+        if may_win && !is_outdated {
+            if late < self.round() {
+                return Vec::new();
+            }
+            self.patience.note_expiry();
         }
         let retry = if is_outdated {
             now
@@ -410,10 +437,12 @@ impl LeaseClaim {
             published: Mono(0),
             opened: now,
             renewed: Some(pending.sent_at),
+            superseded: BTreeSet::new(),
             used: now,
             awaited: false,
         };
         self.last = pending.term;
+        self.patience = Patience::default();
         self.pause = RETRY;
         self.obstacle = None;
         self.phase = Phase::Held(held);
@@ -505,7 +534,7 @@ fn renew_or_end(
 ) -> (Vec<LeaseAction>, bool) {
     let term = held.term;
     let until = held.granted_until(voters);
-    if until.max(held.patience) <= now {
+    if until.max(held.patience) <= now && !(observation.used && held.may_resume(voters, now)) {
         let lost = true;
         return (vec![LeaseAction::End { term, lost }], true);
     }

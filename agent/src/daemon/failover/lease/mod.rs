@@ -12,6 +12,7 @@ use crate::daemon::cluster::membership;
 use crate::daemon::local::providers;
 use crate::daemon::local::server_conf::write_settings;
 use crate::daemon::state::context::FailoverContext;
+use crate::deadlines::TimedAttempt;
 use crate::events::EventKind;
 use crate::peer::Refusal;
 use crate::postgres::HomeConnection;
@@ -93,7 +94,11 @@ async fn follow_sequences(node: &FailoverContext, home: NodeId) -> anyhow::Resul
     let mut connection = HomeConnection::open(&providers::member_server(node, home)?).await?;
     let mut last = String::new();
     loop {
-        let values = timeout(MOVE_MAX, connection.sequence_values()).await??;
+        let attempt = TimedAttempt::start("reading the home's sequences", MOVE_MAX);
+        let values = timeout(attempt.limit(), connection.sequence_values())
+            .await
+            .inspect_err(|_| attempt.note_expiry())??;
+        attempt.note_success();
         if values != last {
             node.postgres
                 .home
@@ -103,6 +108,11 @@ async fn follow_sequences(node: &FailoverContext, home: NodeId) -> anyhow::Resul
                 )
                 .await?;
             last = values;
+        }
+        // With thousands of sequences it takes seconds.
+        let pause = attempt.elapsed() * 20;
+        if pause > SEQUENCES_PERIOD * 2 {
+            sleep(pause).await;
         }
         node.clocks.pulse(SEQUENCES_PERIOD).await;
     }

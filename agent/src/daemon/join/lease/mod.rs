@@ -199,16 +199,17 @@ pub async fn expire_leases(node: Arc<JoinContext>) {
         let ready = node
             .cluster
             .with_roster(|roster| roster.record(joiner).is_some_and(relied_on));
-        let kept = lease.keeps_slots(joiner, ready == Some(true));
+        let thawed = lease.thawed(ready == Some(true), node.clocks.wall());
+        let kept = thawed.is_some() || lease.keeps_slots(joiner, ready == Some(true));
         if !kept && let Err(error) = steps::drop_slots(&node.agent, joiner).await {
             warn!("slots for a node that has stopped joining can't be dropped yet: {error:#}");
             continue;
         }
-        let next = Lease {
+        let next = thawed.unwrap_or_else(|| Lease {
             holder: None,
             allows_schema: false,
             ..lease.clone()
-        };
+        });
         let stored = node.join_lease.store(&mut lease, next);
         let told = match stored {
             Ok(()) => guard_schema(&node, &lease).await,

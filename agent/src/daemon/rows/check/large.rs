@@ -51,7 +51,6 @@ pub(super) async fn repair_rows(
         let Some((holder, token)) = remote_holder(&repair) else {
             continue;
         };
-        let max = repair.order_max();
         let mut held = node.rows.lock_large_row().await;
         let repair = match values_for_repair(node, table, &repair, holder, token, &mut held).await {
             Ok(Some(values)) => with_values(repair, values),
@@ -66,7 +65,7 @@ pub(super) async fn repair_rows(
         if let Some(done) = node
             .postgres
             .rows
-            .repair(node.id(), valid(max), table, one)
+            .repair(node.id(), valid(LARGE_ORDER_MAX), table, one)
             .await?
             .pop()
         {
@@ -90,7 +89,7 @@ fn validity_check<'a>(
     move |one, oid| {
         let is_same = node.rows.is_same_table(table, oid, Mono(one.read_at.at_ms));
         one.read_at
-            .valid_for(current_moment(node), max)
+            .valid_for(current_moment(node), one.patience.limit(max))
             .filter(|_| is_same)
     }
 }

@@ -1,22 +1,29 @@
 //! The members, as the row check sees them.
 
 use crate::daemon::rows::participants::Participants;
+use crate::deadlines::TimedAttempt;
 use crate::peer::{CheckAnswer, RowCheckRequest, TableCompareRequest};
 use futures_util::future::try_join_all;
+use pgaa_core::cluster::versions::CLAIMS_FORMAT;
+use pgaa_core::deadline::Patience;
 use pgaa_core::ids::NodeId;
-use pgaa_core::rows::{Content, ReadTime, Repair, RepairOutcome, RowState, Rows};
+use pgaa_core::rows::{Claim, Content, ORDER_MAX, ReadTime, Repair, RepairOutcome, RowState, Rows};
 use pgaa_core::verify::{ComparisonFailure, Key, Range};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::sync::Mutex;
 
 /// All members, by their agents.
-pub struct MemberRows<'a>(&'a Participants<'a>, Mutex<BTreeSet<String>>);
+pub struct MemberRows<'a>(&'a Participants<'a>, Mutex<BTreeSet<String>>, TimedAttempt);
 
 impl<'a> MemberRows<'a> {
     /// Creates the state for one round, which compares the key of each table once.
     pub fn new(participants: &'a Participants<'a>) -> MemberRows<'a> {
-        MemberRows(participants, Mutex::default())
+        MemberRows(
+            participants,
+            Mutex::default(),
+            TimedAttempt::start("repairing rows", ORDER_MAX),
+        )
     }
 
     async fn read(
@@ -137,6 +144,32 @@ impl Rows for MemberRows<'_> {
         noted.map_err(|error| ComparisonFailure(error.to_string()))
     }
 
+    fn patience(&self) -> Patience {
+        self.2.patience
+    }
+
+    async fn claim(
+        &self,
+        of: NodeId,
+        table: &str,
+        claim: Claim,
+    ) -> Result<bool, ComparisonFailure> {
+        let format = self
+            .0
+            .node()
+            .cluster
+            .with_roster(|roster| Some(roster.record(of)?.versions.schema));
+        if format.flatten() < Some(CLAIMS_FORMAT) {
+            return Ok(true);
+        }
+        Ok(matches!(
+            self.0
+                .check(of, table, RowCheckRequest::Claim(self.me(), claim))
+                .await?,
+            CheckAnswer::Claimed(true)
+        ))
+    }
+
     fn damaged(&self) -> Vec<usize> {
         self.0.damaged()
     }
@@ -171,6 +204,11 @@ impl Rows for MemberRows<'_> {
         let CheckAnswer::Repaired(done) = answer else {
             return Err(self.0.unexpected_answer(of));
         };
+        if done.contains(&RepairOutcome::Expired) {
+            self.2.note_expiry();
+        } else if done.contains(&RepairOutcome::Done) {
+            self.2.note_success();
+        }
         if done.len() == repairs.len() {
             Ok(done)
         } else {

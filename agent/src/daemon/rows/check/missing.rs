@@ -23,7 +23,17 @@ pub(super) async fn repair_and_track(
         .iter()
         .map(|it| it.right.as_ref().map(|_| it.key.clone()))
         .collect();
-    let outcomes = large::repair_rows(node, table, repairs).await?;
+    let validities: Vec<_> = repairs
+        .iter()
+        .map(|it| (it.read_at, it.order_max()))
+        .collect();
+    let mut outcomes = large::repair_rows(node, table, repairs).await?;
+    let now = super::current_moment(node);
+    for (outcome, (read_at, max)) in outcomes.iter_mut().zip(validities) {
+        if *outcome == RepairOutcome::Raced && read_at.valid_for(now, max).is_none() {
+            *outcome = RepairOutcome::Expired;
+        }
+    }
     if removes {
         crate::failpoint::reached("rows_removed_temporarily").await;
     }

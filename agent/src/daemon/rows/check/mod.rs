@@ -80,7 +80,10 @@ pub async fn answer_request(
 ) -> anyhow::Result<CheckAnswer> {
     let sql = &node.postgres;
     // Repairs run one at a time, and may wait for a member.
-    let _slot = if matches!(request, RowCheckRequest::Repair(_)) {
+    let _slot = if matches!(
+        request,
+        RowCheckRequest::Repair(_) | RowCheckRequest::Claim(..)
+    ) {
         None
     } else {
         node.rows.reading_slot().await
@@ -123,6 +126,12 @@ pub async fn answer_request(
         RowCheckRequest::Keyless(request) => {
             CheckAnswer::Keyless(super::keyless::answer_request(node, table, request).await?)
         }
+        RowCheckRequest::Claim(from, claim) => CheckAnswer::Claimed(
+            node.rows
+                .claims
+                .lock()
+                .answer(table, from, claim, node.clocks.mono()),
+        ),
         RowCheckRequest::Pending => {
             CheckAnswer::Pending(sql.rows.pending_count(COUNTED_MAX).await?)
         }

@@ -392,6 +392,7 @@ fn rows(note: &mut impl FnMut(&str, Vec<u8>)) {
     let read_at = ReadTime { run: 5, at_ms: 6 };
     let repair = Repair {
         collision: None,
+        patience: Default::default(),
         key: key.clone(),
         seen: Some(901),
         right: Some(RightVersion {

@@ -78,12 +78,14 @@ impl Repairs {
             rule: Reason::LiveAtAuthor.to_string(),
             read_at: repair.read_at,
             collision: None,
+            patience: repair.patience,
         };
         Ok(match self.write(&winner, until_us).await? {
             RepairOutcome::Blocked(_) => RepairOutcome::Raced,
-            outcome @ (RepairOutcome::Done | RepairOutcome::Raced | RepairOutcome::Refused(_)) => {
-                outcome
-            }
+            outcome @ (RepairOutcome::Done
+            | RepairOutcome::Raced
+            | RepairOutcome::Refused(_)
+            | RepairOutcome::Expired) => outcome,
         })
     }
 

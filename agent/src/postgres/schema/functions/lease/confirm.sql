@@ -20,6 +20,12 @@ $function$;
 -- checked here has three seconds to commit before another node can get the lease.
 CREATE OR REPLACE FUNCTION pgaa.check_schema_lease(term int8) RETURNS void LANGUAGE plpgsql AS $function$
 BEGIN
+    -- The agent resumes an expired lease when the majority is back, or closes it.
+    FOR attempt IN 1..600 LOOP
+        EXIT WHEN pgaa.schema_lease_held() IS NOT NULL OR term IS DISTINCT FROM pg_catalog.pg_sequence_last_value('pgaa.schema_lease_term')
+               OR pg_catalog.pg_sequence_last_value('pgaa.schema_lease_until') <= 0;
+        PERFORM pg_catalog.pg_sleep(0.05);
+    END LOOP;
     IF term = pgaa.schema_lease_held() THEN
         RETURN;
     ELSIF term = 0 AND (SELECT u.last_value < 0 FROM pgaa.schema_lease_until AS u) THEN

@@ -1,0 +1,148 @@
+//! Joins finish beside long transactions, with many tables, and on slow machines.
+
+use super::{JOIN_MAX, await_first_rows, mesh};
+use anyhow::{Context, Result, ensure};
+use pgaa_harness::answers::await_answer;
+use pgaa_harness::cgroup::Limit;
+use pgaa_harness::cluster::Cluster;
+use pgaa_harness::node::Node;
+use pgaa_harness::scenario::play_unstarted;
+use pgaa_harness::session::Session;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::thread;
+
+/// Two sessions on each member are out of step, so there is no instant without a transaction.
+#[test]
+fn a_node_joins_beside_batch_jobs_and_migrations_go_on() -> Result<()> {
+    play_unstarted(3, |cluster| {
+        let founders = mesh(cluster, 2)?;
+        let all @ [a, b, c] = cluster.each()?;
+        a.application_sql("create table batch (id serial primary key)")?;
+        cluster.await_schema_on(a, &founders)?;
+        let is_over = &AtomicBool::new(false);
+        let job = |node, first_s| {
+            let (session, mut batches) = (Session::open(node)?, 0);
+            while !is_over.load(SeqCst) {
+                session.query(&format!(
+                    "insert into batch default values; select pg_sleep({})",
+                    if batches == 0 { first_s } else { 15 }
+                ))?;
+                batches += 1;
+            }
+            anyhow::Ok(batches)
+        };
+        let migrate = || {
+            cluster.eventually(JOIN_MAX, "c waits for a slot", |_| {
+                c.tells("join_problem", "waits for the transaction of pid")
+            })?;
+            b.application_sql("alter table shared add note text default 'new'")
+        };
+        let batches: u32 = thread::scope(|scope| {
+            let jobs = [(a, 15), (a, 3), (b, 15), (b, 3)]
+                .map(|(node, first_s)| scope.spawn(move || job(node, first_s)));
+            let joined = cluster
+                .boot(&[c])
+                .and_then(|()| migrate())
+                .and_then(|_| super::ready(cluster, c));
+            is_over.store(true, SeqCst);
+            joined.and(
+                jobs.into_iter()
+                    .map(|it| it.join().ok().context("a job has panicked")?)
+                    .sum(),
+            )
+        })?;
+        ensure!(!c.agent_log().contains("joining starts over: the lease"));
+        await_answer(
+            cluster,
+            &all,
+            "select count(*), (select count(note) from shared) from batch",
+            &format!("{batches}|500"),
+        )
+    })
+}
+
+/// The lock table is scaled down with the schema: `pg_dump` fits, and dropping all tables at once doesn't.
+#[test]
+fn a_node_with_many_tables_is_resynchronised_at_the_first_attempt() -> Result<()> {
+    play_unstarted(2, |cluster| {
+        let all @ [a, b] = cluster.each()?;
+        b.amend("postgresql.conf", "max_locks_per_transaction = 10")?;
+        mesh(cluster, 2)?;
+        for batch in 0..20 {
+            let create = |n| {
+                format!(
+                    "create table t{batch}_{n} (id serial primary key, name text unique, mail text unique, at date default now());"
+                )
+            };
+            a.application_sql(&(0..20).map(create).collect::<String>())?;
+        }
+        a.application_sql("insert into t0_0 (name) values ('kept')")?;
+        cluster.await_schema_within(JOIN_MAX, a)?;
+        cluster.eventually(JOIN_MAX, "b accepts the order", |_| {
+            b.order(&["node", "reinit", "b"]).map(drop)
+        })?;
+        cluster.eventually(JOIN_MAX, "b is copied again", |_| {
+            b.tells("exported", "").and(cluster.assembled())
+        })?;
+        ensure!(
+            b.agent_log().matches("-> resyncing").count() == 1
+                && !b.agent_log().contains("out of shared memory")
+        );
+        await_answer(cluster, &all, "select name from t0_0", "kept")?;
+        await_first_rows(cluster, &all)
+    })
+}
+
+fn boot_slowly(cluster: &Cluster, node: &Node) -> Result<Limit> {
+    node.configure_agent(&cluster.config(2))?;
+    cluster.boot(&[node])?;
+    Limit::processor(node, 5)
+}
+
+#[test]
+fn nodes_with_a_twentieth_of_a_core_form_join_repair_and_restart() -> Result<()> {
+    play_unstarted(3, |cluster| {
+        let all @ [a, b, c] = cluster.each()?;
+        let patiently = |what, check: &dyn Fn() -> Result<()>| {
+            // Each check takes processor time from the nodes.
+            cluster
+                .eventually(JOIN_MAX * 2, what, |_| {
+                    check().inspect_err(|_| thread::sleep(crate::seconds(5)))
+                })
+                .map(drop)
+        };
+        let have = |rows: &str| {
+            all.iter().try_for_each(|it| {
+                (it.application_sql("table item")? == rows)
+                    .then_some(())
+                    .context("other rows")
+            })
+        };
+        let limits = [boot_slowly(cluster, a)?, boot_slowly(cluster, b)?];
+        patiently("two nodes form a mesh", &|| {
+            cluster.assembled_among(&[a, b])
+        })?;
+        a.application_sql(
+            "create table item (id int primary key, v text); insert into item values (1, 'old')",
+        )?;
+        let _limit = boot_slowly(cluster, c)?;
+        patiently("a third joins", &|| {
+            cluster.assembled().and_then(|()| have("1|old"))
+        })?;
+
+        cluster.net.isolate("a")?;
+        a.application_sql("delete from item")?;
+        b.application_sql("update item set v = 'new'")?;
+        cluster.net.heal()?;
+        patiently("the row is repaired", &|| have("1|new"))?;
+
+        a.kill9_all()?;
+        b.application_sql("update item set v = 'missed'")?;
+        a.start_postgres()?;
+        a.start_agent()?;
+        limits[0].adopt(a)?;
+        patiently("a is back", &|| {
+            cluster.assembled().and_then(|()| have("1|missed"))
+        })
+    })
+}
