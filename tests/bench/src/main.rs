@@ -23,6 +23,7 @@ mod rates;
 mod repair;
 mod rest;
 mod restore;
+mod scale;
 mod script;
 mod sixteen;
 mod soak;
@@ -49,7 +50,7 @@ const NEVER: Duration = Duration::from_secs(120);
 type Measure = fn() -> Result<()>;
 
 /// What can be measured alone. `join` stands for [`JOIN_PARTS`].
-const PARTS: [(&str, Measure); 29] = [
+const PARTS: [(&str, Measure); 30] = [
     ("far", large_join::far),
     ("large", large_join::large),
     ("restore", restore::measure),
@@ -77,6 +78,7 @@ const PARTS: [(&str, Measure); 29] = [
     ("waits", waits::measure),
     ("twin", twin::compare),
     ("faults", faults::compare),
+    ("scale", scale::measure),
     ("soak", soak::measure),
     ("sixteen", sixteen::measure),
     ("rest", || in_mesh(rest::measure)),
@@ -84,7 +86,7 @@ const PARTS: [(&str, Measure); 29] = [
 ];
 
 /// Each takes up to an hour.
-const ON_REQUEST: [&str; 3] = ["faults", "soak", "twin"];
+const ON_REQUEST: [&str; 4] = ["faults", "scale", "soak", "twin"];
 
 const JOIN_PARTS: [&str; 4] = ["admission", "copy", "pause", "crossed"];
 

@@ -24,8 +24,7 @@ const SETTLING: Duration = Duration::from_secs(90);
 /// One round of autovacuum.
 const REST: Duration = Duration::from_secs(60);
 
-/// `pg_dump` locks all tables at once.
-const SETTINGS: &str = "shared_buffers = 256MB\nmax_locks_per_transaction = 256\n";
+const SETTINGS: &str = "shared_buffers = 256MB\n";
 
 const MIGRATION: &str =
     "alter table t0 add amount int not null default 0; create index on t0 (amount);
@@ -91,7 +90,7 @@ pub fn measure_join() -> Result<()> {
 }
 
 /// Every fifth table has a foreign key to the one before it.
-fn create(node: &Node, tables: Range<u32>) -> Result<()> {
+pub fn create(node: &Node, tables: Range<u32>) -> Result<()> {
     let table = |n: u32| {
         let reference = if n % 5 == 4 {
             format!("references t{}", n - 1)
@@ -112,13 +111,13 @@ fn create(node: &Node, tables: Range<u32>) -> Result<()> {
     converge(node)
 }
 
-fn converge(node: &Node) -> Result<()> {
+pub fn converge(node: &Node) -> Result<()> {
     let done = node.ask_within(1800, &["wait", "--for=converged", "--timeout=30m"])?;
     ensure!(done.status.success(), "{done:?}");
     Ok(())
 }
 
-fn verify(node: &Node, count: u32) -> Result<()> {
+pub fn verify(node: &Node, count: u32) -> Result<()> {
     let said = node.ask_within(1800, &["verify", "--no-throttle", "-o", "json"])?;
     ensure!(
         said.status.success(),
@@ -130,19 +129,19 @@ fn verify(node: &Node, count: u32) -> Result<()> {
     Ok(())
 }
 
-/// The control restores the same tables into a database without pgaa's objects, on the first member's server.
-fn compare_join(cluster: &Cluster, members: &[&Node], joiner: &Node) -> Result<()> {
-    let (source, clocks) = (members[0], Clocks::start());
-    source.sql("vacuum analyze")?;
-    let (session, began) = (Session::open_as_admin(source)?, clocks.mono());
+/// Returns how long the join has taken, and the schema's longest freeze.
+pub fn await_join(member: &Node, joiner: &Node) -> Result<(Duration, Duration)> {
+    let clocks = Clocks::start();
+    let (session, began) = (Session::open_as_admin(member)?, clocks.mono());
     let (mut frozen, mut longest, mut sampled) = (Duration::ZERO, Duration::ZERO, began);
-    cluster.boot(&[joiner])?;
     while !joiner
         .status()
         .is_ok_and(|it| it.node.state == NodeState::Ready)
     {
         ensure!(sampled.since(began) < NEVER * 15, "the join doesn't end");
-        sleep(Duration::from_millis(250));
+        sleep(
+            (sampled.since(began) / 50).clamp(Duration::from_millis(250), Duration::from_secs(2)),
+        );
         let is_frozen =
             session.text("select exists (select from pgaa.joining where until > now())")? == "t";
         let before = std::mem::replace(&mut sampled, clocks.mono());
@@ -153,7 +152,16 @@ fn compare_join(cluster: &Cluster, members: &[&Node], joiner: &Node) -> Result<(
         };
         longest = longest.max(frozen);
     }
-    let ours = sampled.since(began).as_secs_f64();
+    Ok((sampled.since(began), longest))
+}
+
+/// The control restores the same tables into a database without pgaa's objects, on the first member's server.
+fn compare_join(cluster: &Cluster, members: &[&Node], joiner: &Node) -> Result<()> {
+    let source = members[0];
+    source.sql("vacuum analyze")?;
+    let booted = seconds_of(|| cluster.boot(&[joiner]))?;
+    let (joined, longest) = await_join(source, joiner)?;
+    let ours = booted + joined.as_secs_f64();
     source.sql_in("postgres", "create database control owner app")?;
     let control = seconds_of(|| {
         let dump = source.file("control.dump");
