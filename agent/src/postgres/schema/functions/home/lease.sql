@@ -19,7 +19,7 @@ CREATE OR REPLACE FUNCTION pgaa.has_copies(written pg_lsn) RETURNS boolean LANGU
 DECLARE
     names text := pg_catalog.current_setting('synchronous_standby_names');
 BEGIN
-    RETURN names = '' OR coalesce(pg_catalog.substring(names, '([0-9]+) *[(]')::int, 1)
+    RETURN names = '' OR coalesce(pg_catalog.substring(names, '([0-9]+) *[(]')::int4, 1)
         <= (SELECT pg_catalog.count(*) FROM pg_catalog.pg_stat_get_wal_senders() AS s WHERE s.sync_priority > 0 AND s.write_lsn >= written);
 END
 $function$;
