@@ -79,18 +79,27 @@ impl<'a> Record<'a> {
 
     /// The prefix and the content of a logical message that is part of a transaction in this database.
     pub fn message(self) -> Option<(&'a CStr, &'a [u8])> {
+        let (header, prefix, content) = self.any_message()?;
+        header.is_transactional.then_some((prefix, content))
+    }
+
+    /// The prefix of a logical message in this database, whether or not it is part of a transaction.
+    pub fn message_prefix(self) -> Option<&'a CStr> {
+        self.any_message().map(|(_, prefix, _)| prefix)
+    }
+
+    fn any_message(self) -> Option<(&'a MessageHeader, &'a CStr, &'a [u8])> {
         (self.manager() == RmgrIds::RM_LOGICALMSG_ID).then_some(())?;
         // SAFETY: the record is a logical message, whose prefix is terminated.
         unsafe {
             let header = self.decoded().main_data.cast::<MessageHeader>();
-            ((*header).database == pg::database_oid() && (*header).is_transactional)
-                .then_some(())?;
+            ((*header).database == pg::database_oid()).then_some(())?;
             let prefix = header.add(1).cast::<u8>();
             let content = std::slice::from_raw_parts(
                 prefix.add((*header).prefix_bytes),
                 (*header).message_bytes,
             );
-            Some((CStr::from_ptr(prefix.cast()), content))
+            Some((&*header, CStr::from_ptr(prefix.cast()), content))
         }
     }
 }

@@ -45,10 +45,7 @@ unsafe extern "C-unwind" fn decode_hook(
         if pg::name_text(&(*(*context).slot).data.plugin) != c"pglogical_output"
             && !scope::is_mesh_process()
         {
-            if record
-                .message()
-                .is_some_and(|(prefix, _)| wal_message::is_own(prefix))
-            {
+            if record.message_prefix().is_some_and(wal_message::is_own) {
                 return;
             }
             install_filter(&mut *(*context).reorder);

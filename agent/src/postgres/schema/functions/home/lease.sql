@@ -52,12 +52,16 @@ $function$;
 CREATE OR REPLACE FUNCTION pgaa.probe_commit() RETURNS json LANGUAGE plpgsql AS $function$
 DECLARE
     began timestamptz := pg_catalog.clock_timestamp();
-    written pg_lsn := pg_catalog.pg_logical_emit_message(false, 'pgaa.probe', '');
+    written pg_lsn;
     flush_s float8;
     total_s float8;
     is_copied boolean;
 BEGIN
-    PERFORM pgaa.flush_wal();
+    -- The modules up to 0.4.0's would show the message to applications' slots.
+    IF pg_catalog.current_setting('pgaa.module_version', true) NOT IN ('', '1', '2', '3', '4', '5', '6') THEN
+        written := pg_catalog.pg_logical_emit_message(false, 'pgaa.probe', '');
+    END IF;
+    written := least(written, pgaa.flush_wal());
     flush_s := greatest(extract(epoch FROM pg_catalog.clock_timestamp() - began), 0);
     FOR attempt IN 1..30 LOOP
         total_s := greatest(extract(epoch FROM pg_catalog.clock_timestamp() - began), flush_s);
