@@ -1,7 +1,9 @@
 //! One application on a primary with a standby and on a mesh with one writer: `TWIN_MB` of data, for `TWIN_MINUTES`.
+//! With `TWIN_COPIES`, the writer is elected, and its commits wait for so many copies.
 
 use crate::{number_or, seconds_of};
-use anyhow::Result;
+use anyhow::{Result, ensure};
+use pgaa_harness::node::Node;
 use pgaa_harness::twin::{self, Figures, NAMES, Peaks, TableFigures, Workload};
 use std::time::Duration;
 
@@ -30,22 +32,20 @@ pub fn compare() -> Result<()> {
         day: Duration::from_mins(DAY_MINUTES.into()),
         calls: DAY_MINUTES * 60 * CALLS_PER_SECOND,
     };
+    let copies: u32 = number_or("TWIN_COPIES", 0)?;
     twin::play(None, |twin| {
+        let writer = twin.mesh()[0];
+        if copies > 0 {
+            elect(writer, copies)?;
+        }
+        let first_term = home_term(writer)?;
         println!(
             "{workload:?}: loaded in {:.0} s",
             seconds_of(|| twin.load(workload))?
         );
         let before = twin.figures()?;
-        let term = || {
-            anyhow::Ok(
-                twin.mesh()[0]
-                    .sql("select max(term) from pgaa.home_term")?
-                    .parse::<u64>()?,
-            )
-        };
-        let first_term = term()?;
         let peaks = twin.run(workload)?;
-        println!("elections: {}", term()? - first_term);
+        println!("elections: {}", home_term(writer)? - first_term);
         let after = twin.figures()?;
         println!(
             "{:<40}{}  mesh / control",
@@ -68,6 +68,25 @@ pub fn compare() -> Result<()> {
         println!("All servers have the primary's rows.");
         Ok(())
     })
+}
+
+fn elect(writer: &Node, copies: u32) -> Result<()> {
+    let copies = format!("durability.copies={copies}");
+    let commands: [&[&str]; 2] = [
+        &["config", "set", "writes.mode=home", &copies],
+        &["home", "move", writer.name()],
+    ];
+    for command in commands {
+        let output = writer.ask_within(600, command)?;
+        ensure!(output.status.success(), "{output:?}");
+    }
+    Ok(())
+}
+
+fn home_term(node: &Node) -> Result<u64> {
+    Ok(node
+        .sql("select coalesce(max(term), 0) from pgaa.home_term")?
+        .parse()?)
 }
 
 fn report_tables(all: &[Figures]) {

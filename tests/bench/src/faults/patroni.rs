@@ -12,6 +12,8 @@ use std::process::Command;
 pub fn install() -> Result<String> {
     let package = env!("CARGO_MANIFEST_DIR");
     let environment = run(Command::new(format!("{package}/../../.ci/venv"))
+        // The server's user must be able to run the interpreter.
+        .env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin")
         .arg(format!("{package}/src/faults/patroni.txt")))?;
     Ok(format!("{environment}/bin/patroni"))
 }
