@@ -1,7 +1,7 @@
 //! One application on a primary with a standby and on a mesh with one writer: `TWIN_MB` of data, for `TWIN_MINUTES`.
 //! With `TWIN_COPIES`, the writer is elected, and its commits wait for so many copies.
 
-use crate::{number_or, seconds_of};
+use crate::{NEVER, number_or, seconds_of};
 use anyhow::{Result, ensure};
 use pgaa_harness::node::Node;
 use pgaa_harness::twin::{self, Figures, NAMES, Peaks, TableFigures, Workload};
@@ -36,7 +36,8 @@ pub fn compare() -> Result<()> {
     twin::play(None, |twin| {
         let writer = twin.mesh()[0];
         if copies > 0 {
-            elect(writer, copies)?;
+            twin.cluster
+                .eventually(NEVER, "the writer is elected", |_| elect(writer, copies))?;
         }
         let first_term = home_term(writer)?;
         println!(
