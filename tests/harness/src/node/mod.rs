@@ -498,6 +498,9 @@ impl Node {
         if let Some(path) = self.collected_log() {
             text.push_str(&format!("----- {}\n{}\n", path.display(), tail(&path, 25)));
         }
+        if let Err(crash) = self.ensure_no_crash() {
+            text.push_str(&format!("----- the first crash\n{crash}\n"));
+        }
         text
     }
 
