@@ -6,7 +6,7 @@ use super::slots::{SlotView, slot_holders};
 use super::{Inputs, Plan, View, edge_reports};
 use crate::cluster::lifecycle::Stage;
 use crate::cluster::reachability::Reach;
-use crate::cluster::record::{EdgeState, JoinPhase};
+use crate::cluster::record::{EdgeReport, EdgeState, JoinPhase};
 use crate::cluster::state::NodeState;
 use crate::finding::WaitingOn;
 use crate::ids::NodeId;
@@ -248,17 +248,25 @@ fn unlinked_nodes(view: &View<'_>, nodes: &BTreeSet<NodeId>) -> BTreeSet<NodeId>
         roster: view.roster,
         postgres: view.postgres,
     });
+    let is_joining = view.inputs.lifecycle.stage != Stage::Founding;
     let linked = |node: &NodeId| {
         let arrives = inbound
             .get(node)
             .is_some_and(|e| e.state == EdgeState::Replicating);
         let record = view.roster.records.get(node);
-        let leaves = record
-            .and_then(|r| r.edges.get(&me))
-            .is_some_and(|edge| edge.state == EdgeState::Replicating);
+        let leaves = record.and_then(|r| r.edges.get(&me)).is_some_and(|edge| {
+            edge.state == EdgeState::Replicating || is_joining && has_backlog(edge)
+        });
         arrives && leaves && slots.contains(node)
     };
     nodes.iter().copied().filter(|node| !linked(node)).collect()
+}
+
+/// A member that lags applies a joiner's heartbeats only after all earlier changes. Receiving them proves the edge.
+fn has_backlog(edge: &EdgeReport) -> bool {
+    edge.state == EdgeState::Connecting
+        && edge.spool.is_receiving
+        && edge.spool.received > edge.position
 }
 
 /// A joiner whose edges are all made goes on, by `next`, when they are seen alive both ways: with

@@ -11,9 +11,10 @@ mod reparsed;
 
 use crate::last_write::await_rows;
 use crate::{ASSEMBLY_MAX, seconds};
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use pgaa_core::cluster::state::NodeState;
 use pgaa_harness::cluster::Cluster;
+use pgaa_harness::deadline::scaled;
 use pgaa_harness::load::{Load, Rate, Workload, await_equality, create_tables};
 use pgaa_harness::node::{DATABASE, Node};
 use pgaa_harness::scenario::play_unstarted;
@@ -178,9 +179,18 @@ fn a_node_joins_a_saturated_mesh() -> Result<()> {
     })
 }
 
-/// The source applies what others write seconds late: a table is locked there again and again.
 #[test]
 fn a_node_joins_through_a_source_that_lags() -> Result<()> {
+    join_beside_lag(0)
+}
+
+#[test]
+fn a_node_joins_while_another_member_lags() -> Result<()> {
+    join_beside_lag(2)
+}
+
+/// One member applies what others write seconds late: a table is locked there again and again. The source has rank 0.
+fn join_beside_lag(rank: usize) -> Result<()> {
     const LOCK: &str = "begin; lock table public.customers in share row exclusive mode; \
                         select pg_sleep(2.5); commit";
     play_unstarted(4, |cluster| {
@@ -188,15 +198,15 @@ fn a_node_joins_through_a_source_that_lags() -> Result<()> {
         let [.., d] = cluster.each::<4>()?;
         let mut by_id: Vec<&Node> = nodes.clone();
         by_id.sort_by_key(|node| node.status().map(|report| report.answered_by.node).ok());
-        let (source, others) = by_id.split_first().context("no nodes")?;
-        let load = Load::start(others, Workload::Own, Rate::PerSecond(50))?;
+        let lagging = by_id.remove(rank);
+        let load = Load::start(&by_id, Workload::Own, Rate::PerSecond(50))?;
         cluster.boot(&[d])?;
         let mut locks = 0;
         while d.status().is_err() || d.status()?.node.state != NodeState::Ready {
-            source.sql(LOCK)?;
+            lagging.sql(LOCK)?;
             locks += 1;
             ensure!(
-                locks < 40,
+                Duration::from_millis(2500) * locks < scaled(seconds(100)),
                 "d does not become ready: {:?}",
                 d.status()?.waiting_on
             );
