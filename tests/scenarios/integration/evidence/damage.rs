@@ -3,7 +3,7 @@
 use crate::home::{HOME_MODE, await_home};
 use crate::keyless::await_ok;
 use crate::resync::was_recreated;
-use crate::{RECOVERY_MAX, seconds, spool};
+use crate::{ASSEMBLY_MAX, RECOVERY_MAX, seconds, spool};
 use anyhow::{Result, ensure};
 use pgaa_harness::answers::{await_admin_answer, await_answer};
 use pgaa_harness::cluster::Cluster;
@@ -18,7 +18,7 @@ const FILL: &str = "insert into item select n, md5(n::text) from generate_series
 const INTACT: &str = "select count(*) from item where body = md5(id::text)";
 
 /// Overwrites a part of the first page of `item`, and of the large values of `file`.
-fn damage(cluster: &Cluster, node: &Node) -> Result<()> {
+fn damage(cluster: &Cluster, node: &Node, members: &[&Node]) -> Result<()> {
     let has_checksums = node.sql("show data_checksums")? == "on";
     let files = node.sql("select pg_relation_filepath('item') union select pg_relation_filepath(reltoastrelid) from pg_class where relname = 'file'")?;
     node.stop_postgres()?;
@@ -34,7 +34,7 @@ fn damage(cluster: &Cluster, node: &Node) -> Result<()> {
             .write_all_at(&[7; 512], 4096)?;
     }
     node.start_postgres()?;
-    cluster.await_assembly(RECOVERY_MAX)?;
+    cluster.eventually(RECOVERY_MAX, "it is back", |it| it.assembled_among(members))?;
     node.refuses(INTACT, "invalid page")
 }
 
@@ -47,7 +47,7 @@ fn heal(settings: &str) -> Result<()> {
         ))?;
         a.sql("select pg_create_logical_replication_slot('warehouse', 'test_decoding')")?;
         await_answer(cluster, &all, INTACT, "1000")?;
-        damage(cluster, a)?;
+        damage(cluster, a, &all)?;
         cluster.eventually(seconds(60), "the others know", |_| {
             b.tells("member_problem", "pages_damaged")
         })?;
@@ -98,6 +98,35 @@ fn a_damaged_node_is_copied_again() -> Result<()> {
 #[test]
 fn a_damaged_home_is_copied_again() -> Result<()> {
     heal(HOME_MODE)
+}
+
+#[test]
+fn a_new_node_copies_from_the_healthy_member() -> Result<()> {
+    play_unstarted(3, |cluster| {
+        let all @ [a, b, c] = cluster.each()?;
+        for node in all {
+            node.configure_agent(&cluster.config(2))?;
+        }
+        let mut members = [a, b];
+        cluster.boot(&members)?;
+        cluster.eventually(ASSEMBLY_MAX, "two are a mesh", |it| {
+            it.assembled_among(&members)
+        })?;
+        a.application_sql(&format!(
+            "create table item (id int primary key, body text); {FILL}"
+        ))?;
+        await_answer(cluster, &members, INTACT, "1000")?;
+        // The lowest ID is the first choice.
+        members.sort_by_key(|it| it.status().map(|report| report.answered_by.node).ok());
+        let [damaged, healthy] = members;
+        damage(cluster, damaged, &members)?;
+        cluster.eventually(seconds(60), "the other knows", |_| {
+            healthy.tells("member_problem", "pages_damaged")
+        })?;
+        cluster.boot(&[c])?;
+        cluster.await_assembly(seconds(120))?;
+        await_answer(cluster, &[c], INTACT, "1000")
+    })
 }
 
 #[test]
