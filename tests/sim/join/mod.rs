@@ -49,8 +49,8 @@ const KEPT_ANEW: &[u64] = &[106, 170, 191, 217, 4618];
 /// and that node for its lease; 108, like 68 above.
 const KEPT_PARTING: &[u64] = &[3, 11, 108];
 
-/// The same, of joins while a member is down: 96, the member returns with the lease of an interrupted copy.
-const KEPT_ABSENCE: &[u64] = &[96];
+/// The same, of joins while a member is down: 33, a backlog that shrinks slowly; 96, the member returns with the lease of an interrupted copy.
+const KEPT_ABSENCE: &[u64] = &[33, 96];
 
 /// Faults end at this time, ms; those that come later don't strike.
 const CALM_AT: u64 = FAULTS_BEFORE + 10_000;

@@ -16,7 +16,7 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(600);
 /// After such a silence a stream is stuck, and only a new copy gets past that.
 const STUCK_AFTER: Duration = Duration::from_secs(1800);
 
-/// The schema is frozen when heartbeats take less. That limit rises while the backlog doesn't shrink.
+/// The schema is frozen when heartbeats take less. That limit rises while a round shrinks the backlog by less than a quarter.
 const BACKLOG_MAX: Duration = Duration::from_secs(5);
 
 /// Interval between attempts to start missing apply workers.
@@ -119,7 +119,7 @@ pub(super) async fn catch_up<H: JoinHost>(
         let took = host.now().since(began);
         if took < patience.limit(BACKLOG_MAX) {
             return Ok(());
-        } else if took >= std::mem::replace(&mut last, took) {
+        } else if took >= std::mem::replace(&mut last, took) / 4 * 3 {
             patience.note_expiry();
         }
     }
