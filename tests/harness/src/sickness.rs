@@ -156,6 +156,19 @@ fn while_busy(node: &Node, work: impl FnOnce() -> Result<()>) -> Result<()> {
             .map(drop)
     })?;
     let _limit = Limit::processor(node, 50)?;
+    // The agent weighs as much as all readers together, as `CPUWeight` in its unit makes it.
+    for thread in std::fs::read_dir(format!("/proc/{}/task", node.agent_pid()?))? {
+        // It may have ended.
+        let _ = call(
+            "renice",
+            &[
+                "--priority",
+                "-18",
+                "--pid",
+                &thread?.file_name().to_string_lossy(),
+            ],
+        );
+    }
     thread::scope(|scope| {
         for reader in readers {
             scope.spawn(move || reader.for_long_statements().query(REPORT));
