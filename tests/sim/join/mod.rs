@@ -22,7 +22,7 @@ mod verdict;
 mod wire;
 mod world;
 
-use crate::seeds::{Run, try_all};
+use crate::seeds::{Run, expects_coverage, try_all};
 use host::Joiner;
 use pgaa_core::join::{JoinFailure, attempt_join};
 use std::collections::BTreeMap;
@@ -198,7 +198,7 @@ fn a_node_joins_slow_members_with_one_copy() {
 /// A story that never happens tests nothing.
 fn all_happened(tally: &BTreeMap<&'static str, u64>, expected: &[&str]) {
     for what in expected {
-        if std::env::var_os("SEED").is_none() {
+        if expects_coverage() {
             let count = tally.get(what).copied().unwrap_or(0);
             assert!(count > 0, "no run in which: {what}");
         }
