@@ -21,13 +21,14 @@ const TABLES: &str = "
     create table public.less (id int primary key, note text);
     create table public.typed (id int primary key, note text);
     create table public.lost (id int primary key, note text);
+    create table public.forgotten (id int primary key, note text);
     create table public.journal (note text)";
 
 /// Created on each node by itself, as in a database that is older than the mesh.
 const DEFERRABLE: &str = "set role app;
     create table public.places (id int primary key, place int unique deferrable initially deferred)";
 
-const NAMES: [&str; 11] = [
+const NAMES: [&str; 12] = [
     "public.marks",
     "public.places",
     "public.bookings",
@@ -39,6 +40,7 @@ const NAMES: [&str; 11] = [
     "public.less",
     "public.typed",
     "public.lost",
+    "public.forgotten",
 ];
 
 /// A stream has stopped for no longer than this, for each transaction that stops it: the goal is 2 s, and
@@ -274,9 +276,9 @@ fn differ(cluster: &Cluster, nodes: &[&Node; 3]) -> Result<()> {
          alter table public.more add column size int not null;
          alter table public.less drop column note;
          alter table public.typed alter column note type int using null;
-         drop table public.lost",
+         drop table public.lost, public.forgotten",
     )?;
-    for table in ["more", "less", "typed", "lost"] {
+    for table in ["more", "less", "typed", "lost", "forgotten"] {
         a.application_sql(&format!("insert into public.{table} values (1, 'words')"))?;
         goes_on(
             cluster,
@@ -284,18 +286,19 @@ fn differ(cluster: &Cluster, nodes: &[&Node; 3]) -> Result<()> {
             &format!("behind a row for public.{table}"),
         )?;
     }
-    // The row check may drop its entry while the table isn't replicated.
+    // The row check may drop its entry while the table isn't replicated. That is forced for one of the two.
     cluster.eventually(RECOVERY_MAX, "the refusal is processed", |_| {
         ensure!(b.sql("select count(*) from pgaa.conflict_inbox")? == "0");
         Ok(())
     })?;
-    b.sql("delete from pgaa.suspects where relation = 'public.lost'")?;
+    b.sql("delete from pgaa.suspects where relation = 'public.forgotten'")?;
     b.sql_here(
         "set role app;
          alter table public.more drop column size;
          alter table public.less add column note text;
          alter table public.typed alter column note type text;
-         create table public.lost (id int primary key, note text)",
+         create table public.lost (id int primary key, note text);
+         create table public.forgotten (id int primary key, note text)",
     )?;
     equal(
         cluster,
@@ -305,6 +308,7 @@ fn differ(cluster: &Cluster, nodes: &[&Node; 3]) -> Result<()> {
     holds(b, "more", "(1,words)")?;
     holds(b, "less", "(1,words)")?;
     holds(b, "typed", "(1,words)")?;
+    holds(b, "forgotten", "(1,words)")?;
     holds(b, "lost", "(1,words)")
 }
 
