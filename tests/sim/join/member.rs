@@ -148,10 +148,20 @@ impl World {
     ) -> Result<StepAnswer, CallError> {
         match step {
             MemberStep::Facts => Ok(StepAnswer::Facts(Box::new(server_facts()))),
-            MemberStep::CreateSlot { subscription } => {
+            MemberStep::CreateSlot {
+                subscription,
+                original,
+            } => {
                 self.named((joiner, me), subscription);
                 self.drop_slot(me, joiner);
-                let position = self.nodes[me].server.create_slot(joiner);
+                let mut position = self.nodes[me].server.create_slot(joiner);
+                if let Some(subscription) = original.clone().filter(|_| !self.nodes[me].is_old)
+                    && let StepAnswer::Position(Lsn(copied)) =
+                        self.carry_out((me, joiner), &MemberStep::FindSlot { subscription })?
+                    && let Some(slot) = self.nodes[me].server.slots.get_mut(&joiner)
+                {
+                    (slot.confirmed, position) = (copied, copied);
+                }
                 Ok(StepAnswer::Position(Lsn(position)))
             }
             MemberStep::FindSlot { subscription } => {

@@ -5,7 +5,7 @@ use super::host::{Forward, JoinHost, MemberStep, OtherMember, StepAnswer};
 use super::leases::HeldLeases;
 use crate::deadline::{Delay, Patience, Silence};
 use crate::ids::{Lsn, pglogical_node_name, subscription_name};
-use futures_util::future::try_join_all;
+use futures_util::future::{Either, select, try_join_all};
 use std::collections::BTreeMap;
 use std::pin::pin;
 use std::time::Duration;
@@ -194,7 +194,7 @@ pub(super) async fn hand_over<H: JoinHost>(
     members: &[OtherMember],
 ) -> Result<(), JoinFailure> {
     let others: Vec<&OtherMember> = members.iter().filter(|m| m.node != source.node).collect();
-    let slots = try_join_all(others.iter().map(|m| create_slot(host, held, m))).await?;
+    let slots = try_join_all(others.iter().map(|m| create_slot(host, held, source, m))).await?;
     host.show(Vec::new());
     // Without causal order a row could overtake the schema change that it needs.
     let roster = host.roster()?;
@@ -216,8 +216,15 @@ pub(super) async fn hand_over<H: JoinHost>(
     let absent = super::absent_members(host)?;
     let absent: Vec<&OtherMember> = absent.iter().collect();
     let relayed = call_source(host, held, source, &absent, MemberStep::AppliedPositions).await?;
-    // These heartbeats follow the slots in their members' WAL.
-    await_relayed_heartbeats(host, held, source, &others, &through).await?;
+    // The heartbeats follow the slots in their members' WAL, but also the source's whole backlog.
+    let heartbeats = await_relayed_heartbeats(host, held, source, &others, &through);
+    select(
+        pin!(heartbeats),
+        pin!(await_own_positions(host, &others, &slots)),
+    )
+    .await
+    .factor_first()
+    .0?;
     // Relayed transactions advance their authors' origins. Only one of the source's own advances that of `through`.
     await_heartbeat(host, held, source, std::slice::from_ref(&through)).await?;
     let until = host.stop(&through).await?;
@@ -264,9 +271,29 @@ async fn await_relayed_heartbeats<H: JoinHost>(
         }
         std::future::pending::<JoinFailure>().await
     });
-    match futures_util::future::select(all, flushing).await {
-        futures_util::future::Either::Left((arrived, _)) => arrived.map(drop),
-        futures_util::future::Either::Right((failure, _)) => Err(failure),
+    match select(all, flushing).await {
+        Either::Left((arrived, _)) => arrived.map(drop),
+        Either::Right((failure, _)) => Err(failure),
+    }
+}
+
+/// Waits until relayed transactions advance this node's origins, and all of those are past their `slots`.
+async fn await_own_positions<H: JoinHost>(
+    host: &H,
+    members: &[&OtherMember],
+    slots: &[Lsn],
+) -> Result<(), JoinFailure> {
+    let origins = host.origins().await?;
+    let mut floors = Vec::new();
+    for (member, slot) in members.iter().zip(slots) {
+        let origin = position_in(&origins, member, &subscription_to(host, member)?);
+        floors.push(origin.map_or(*slot, |it| it.max(*slot)));
+    }
+    loop {
+        host.sleep(POLL_INTERVAL * 50).await;
+        if own_positions(host, members, &floors).await?.is_some() {
+            return Ok(());
+        }
     }
 }
 
@@ -300,14 +327,22 @@ async fn ensure_no_gap<H: JoinHost>(
     }
 }
 
-/// Creates this node's slot on a member, and returns its position.
+/// Creates this node's slot on a member as a copy of the source's, and returns its position.
 async fn create_slot<H: JoinHost>(
     host: &H,
     held: &HeldLeases,
+    source: &OtherMember,
     member: &OtherMember,
 ) -> Result<Lsn, JoinFailure> {
     let subscription = subscription_to(host, member)?;
-    let step = MemberStep::CreateSlot { subscription };
+    let original = Some(subscription_name(
+        (source.node, source.epoch),
+        (member.node, member.epoch),
+    ));
+    let step = MemberStep::CreateSlot {
+        subscription,
+        original,
+    };
     let StepAnswer::Position(position) = held.request_step(host, member, step).await? else {
         return Err(unexpected_answer(member));
     };

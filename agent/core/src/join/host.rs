@@ -114,6 +114,8 @@ pub enum MemberStep {
     CreateSlot {
         /// The subscription's name.
         subscription: String,
+        /// The subscription whose slot it should be a copy of. Releases up to 0.4.0 ignore that.
+        original: Option<String>,
     },
     /// Is the slot for this subscription, of the joiner's or of its source's, there, and the one it
     /// always was? Answers with its position, or `Absent`.

@@ -91,6 +91,10 @@ pub(in crate::peer) fn decode_step_request(request: wire::JoinStepRequest) -> De
     let step = match require_field("step", request.step)? {
         WireStep::CreateSlot(create) => MemberStep::CreateSlot {
             subscription: object_name("step.subscription", create.subscription)?,
+            original: create
+                .original
+                .map(|it| object_name("step.original", it))
+                .transpose()?,
         },
         WireStep::DropSlots(_) => MemberStep::DropSlots,
         WireStep::Beat(_) => MemberStep::Beat,
@@ -125,7 +129,11 @@ pub(in crate::peer) fn decode_step_request(request: wire::JoinStepRequest) -> De
 /// A step of a join for the wire.
 pub(in crate::peer) fn encode_step_request(request: &StepRequest) -> wire::JoinStepRequest {
     let step = match &request.step {
-        MemberStep::CreateSlot { subscription } => WireStep::CreateSlot(wire::CreateSlot {
+        MemberStep::CreateSlot {
+            subscription,
+            original,
+        } => WireStep::CreateSlot(wire::CreateSlot {
+            original: original.clone(),
             subscription: subscription.clone(),
         }),
         MemberStep::DropSlots => WireStep::DropSlots(wire::DropSlots {}),

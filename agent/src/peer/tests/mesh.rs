@@ -152,7 +152,11 @@ async fn leases_and_steps_travel() {
     let subscription = "0a_1b".to_owned();
     let origins = BTreeMap::from([(subscription.clone(), Lsn(1))]);
     assert_eq!(
-        step(MemberStep::CreateSlot { subscription }).await,
+        step(MemberStep::CreateSlot {
+            subscription,
+            original: None
+        })
+        .await,
         StepAnswer::Origins(origins)
     );
     assert_eq!(step(MemberStep::DropSlots).await, StepAnswer::Done);
@@ -178,6 +182,7 @@ async fn leases_and_steps_travel() {
     };
     assert_eq!(step(positions).await, StepAnswer::Position(Lsn(7)));
     let quoted = MemberStep::CreateSlot {
+        original: None,
         subscription: "a'; drop".to_owned(),
     };
     let request = StepRequest {

@@ -268,7 +268,7 @@ impl MeshHost for Host {
 
     async fn join_step(&self, _from: NodeId, request: StepRequest) -> Result<StepAnswer, Refusal> {
         Ok(match request.step {
-            MemberStep::CreateSlot { subscription } => {
+            MemberStep::CreateSlot { subscription, .. } => {
                 StepAnswer::Origins(BTreeMap::from([(subscription, Lsn(1))]))
             }
             MemberStep::DropSlots

@@ -15,6 +15,16 @@ const TEMPLATE: &str = "pgaa_template";
 const TEMPLATE_KEPT: Duration = Duration::from_secs(20);
 
 impl Replication {
+    /// Creates a slot at the position of `original`, and returns that. It waits for no transaction.
+    pub async fn copy_slot(&self, original: &str, name: &str) -> Result<Lsn, SqlError> {
+        let copy = sql!("slot_copy");
+        let row = self
+            .pool
+            .pooled(Purpose::Change)
+            .row(&copy, &[&original, &name])
+            .await?;
+        Ok(Lsn(column::<PgLsn>(copy.name, &row, "lsn")?.into()))
+    }
     pub(super) async fn create_missing_slot(
         &self,
         session: &Session,

@@ -62,12 +62,26 @@ pub(super) async fn execute_step(
             let facts = join::read_server_facts(node, false).await?;
             Ok(StepAnswer::Facts(Box::new(facts)))
         }
-        MemberStep::CreateSlot { subscription } => {
+        MemberStep::CreateSlot {
+            subscription,
+            original,
+        } => {
             let slot = sql
                 .replication
                 .slot_name(&own_name(node)?, &subscription)
                 .await?;
             sql.replication.drop_slot(&slot, true).await?;
+            if let Some(original) = original {
+                let original = sql
+                    .replication
+                    .slot_name(&own_name(node)?, &original)
+                    .await?;
+                if sql.copier.find_slot(&original).await?.is_some() {
+                    return Ok(StepAnswer::Position(
+                        sql.replication.copy_slot(&original, &slot).await?,
+                    ));
+                }
+            }
             Ok(StepAnswer::Position(
                 sql.replication.create_slot(&slot).await?.position,
             ))

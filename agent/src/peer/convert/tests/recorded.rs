@@ -259,6 +259,7 @@ fn joins(make: &mut Maker, note: &mut impl FnMut(&str, Vec<u8>)) {
     for step in [
         MemberStep::Facts,
         MemberStep::CreateSlot {
+            original: None,
             subscription: subscription.clone(),
         },
         MemberStep::FindSlot { subscription },
