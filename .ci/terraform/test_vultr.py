@@ -113,12 +113,13 @@ class NewMesh(Deployment):
         self.before = dict(self.vultr.objects)
 
     def test_the_firewall_opens_only_what_is_needed(self):
-        self.apply(clients_from=["198.51.100.0/24"])
+        self.apply(clients_from=["198.51.100.0/24"], balancers_from=["198.51.100.7/32"], monitoring_from=["192.0.2.9/32"])
         rules = [it for it in self.vultr.objects.values() if "protocol" in it]
         opened = {(f"{it['subnet']}/{it['subnet_size']}", f"{it['port']}/{it['protocol']}") for it in rules}
         nodes = self.outputs()[0]["value"].values()
         between = {(f"{node}/32", port) for node in nodes for port in ["5432/tcp", "7432/tcp", "7432/udp"]}
-        self.assertEqual(opened, between | {("203.0.113.0/24", "22/tcp"), ("198.51.100.0/24", "5432/tcp")})
+        users = {("203.0.113.0/24", "22/tcp"), ("198.51.100.0/24", "5432/tcp")}
+        self.assertEqual(opened, between | users | {("198.51.100.7/32", "7434/tcp"), ("192.0.2.9/32", "7433/tcp")})
         self.assertIn("ufw allow 7432", self.machines()["shop-01"]["user_data"])
 
     def test_the_password_is_in_the_connection_string_and_in_no_plan(self):

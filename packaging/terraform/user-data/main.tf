@@ -238,7 +238,7 @@ locals {
   pgbackrest = ["sh", "-c", "command -v pgbackrest || { apt-get update; apt-get install --yes pgbackrest; }"]
   install = [
     # Some clouds' images come with a firewall that admits only ssh.
-    ["sh", "-c", "! command -v ufw || { ufw allow 7432 && ufw allow 5432/tcp; }"],
+    ["sh", "-c", "! command -v ufw || { ufw allow 7432 && ufw allow 5432,7433,7434/tcp; }"],
     local.download,
   ]
   commands = { for site in keys(local.configuration) : site => concat(

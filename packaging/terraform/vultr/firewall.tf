@@ -1,5 +1,4 @@
-# Exactly the ports that are needed: what no rule names is closed. Health and metrics (7433/tcp)
-# are on loopback.
+# Exactly the ports that are needed: what no rule names is closed.
 
 locals {
   # Between the nodes: the agents' gRPC and gossip, and PostgreSQL.
@@ -15,6 +14,8 @@ locals {
   from_outside = merge(
     { for cidr in var.ssh_from : "ssh from ${cidr}" => { port = "22", cidr = cidr } },
     { for cidr in var.clients_from : "PostgreSQL from ${cidr}" => { port = "5432", cidr = cidr } },
+    { for cidr in var.balancers_from : "health checks from ${cidr}" => { port = "7434", cidr = cidr } },
+    { for cidr in var.monitoring_from : "metrics from ${cidr}" => { port = "7433", cidr = cidr } },
   )
 }
 

@@ -135,6 +135,28 @@ variable "clients_from" {
   }
 }
 
+variable "balancers_from" {
+  description = "IPv4 networks of the load balancers, which check port 7434. Also add them to clients_from, and set network.probes in settings."
+  type        = list(string)
+  default     = []
+
+  validation {
+    condition     = alltrue([for cidr in var.balancers_from : can(cidrhost(cidr, 0))])
+    error_message = "Networks are written as 203.0.113.0/24."
+  }
+}
+
+variable "monitoring_from" {
+  description = "IPv4 networks of Prometheus, which scrapes port 7433. Also set network.http in settings."
+  type        = list(string)
+  default     = []
+
+  validation {
+    condition     = alltrue([for cidr in var.monitoring_from : can(cidrhost(cidr, 0))])
+    error_message = "Networks are written as 203.0.113.0/24."
+  }
+}
+
 variable "settings" {
   description = "Further settings by section, such as { writes = { mode = \"home\" }, parameters = { work_mem = \"16MB\" } }."
   type        = any
