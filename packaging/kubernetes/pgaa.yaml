@@ -7,7 +7,7 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: pgaa
-  labels: {app.kubernetes.io/name: pgaa}
+  labels: {"app.kubernetes.io/component":"database","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa","app.kubernetes.io/version":"0.5.0"}
 spec:
   maxUnavailable: 1
   selector:
@@ -17,7 +17,7 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: pgaa-proxy
-  labels: {app.kubernetes.io/name: pgaa-proxy}
+  labels: {"app.kubernetes.io/component":"proxy","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa-proxy","app.kubernetes.io/version":"0.5.0"}
 spec:
   maxUnavailable: 1
   selector:
@@ -27,7 +27,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: pgaa
-  labels: {app.kubernetes.io/name: pgaa}
+  labels: {"app.kubernetes.io/component":"database","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa","app.kubernetes.io/version":"0.5.0"}
 data:
   agent.toml: |
     [cluster]
@@ -50,7 +50,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: pgaa-proxy
-  labels: {app.kubernetes.io/name: pgaa-proxy}
+  labels: {"app.kubernetes.io/component":"proxy","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa-proxy","app.kubernetes.io/version":"0.5.0"}
 data:
   haproxy.cfg: |
     global
@@ -59,49 +59,82 @@ data:
     defaults
         mode tcp
         log global
+        option tcplog
+        option dontlognull
+        retries 3
         option redispatch 1
-        option tcpka
-        timeout connect 1s
-        timeout check 1s
+        timeout connect 2s
+        timeout check 500ms
         timeout client 24d
         timeout server 24d
-        default-server check port 7434 inter 500ms downinter 250ms fall 2 rise 1 on-marked-down shutdown-sessions
-    frontend postgres
-        bind :5432
-        use_backend home if { nbsrv(home) gt 0 }
-        default_backend writable
+        option clitcpka
+        option srvtcpka
+        # A node that says no twice gets no new connections, and its open ones end: applications connect again, to
+        # another node. A node that is about to restart or to leave answers 404 (disable-on-404): its open connections
+        # stay, and the node ends each between two transactions.
+        default-server check port 7434 inter 500ms fastinter 250ms downinter 250ms fall 2 rise 1 on-marked-down shutdown-sessions
+    # All applications write to one node, the home. Two nodes never change one row at once.
+    listen postgres
+        bind *:5432
+        # After a start or reload every node counts as up until its first check. Connections wait for that.
+        tcp-request inspect-delay 1s
+        tcp-request content accept if { nbsrv(postgres) le 1 } || WAIT_END
+        option httpchk GET /home
+        http-check disable-on-404
+        http-check expect status 200
+        server node-0 pgaa-node-0:5432
+        server node-1 pgaa-node-1:5432
+        server node-2 pgaa-node-2:5432
+        server node-3 pgaa-node-3:5432
+        server node-4 pgaa-node-4:5432
+        server node-0-alone pgaa-node-0:5432 backup no-check track without-home/node-0
+        server node-1-alone pgaa-node-1:5432 backup no-check track without-home/node-1
+        server node-2-alone pgaa-node-2:5432 backup no-check track without-home/node-2
+        server node-3-alone pgaa-node-3:5432 backup no-check track without-home/node-3
+        server node-4-alone pgaa-node-4:5432 backup no-check track without-home/node-4
+        # While there is no home, a new connection waits for up to 10 s: it is sent to a closed port, and retried twice a
+        # second. If HAProxy refused it instead, PgBouncer would disconnect its clients.
+        server no-home 127.0.0.1:1 backup no-check
+        timeout connect 500ms
+        retries 20
+    # Without a majority there is no home, but in the mode "any" the remaining nodes still take writes. One of them gets the
+    # connections after 8 s, which is longer than a move of the home takes.
+    backend without-home
+        option httpchk GET /writable?without_home
+        http-check disable-on-404
+        http-check expect status 200
+        server node-0 pgaa-node-0:5432 rise 32
+        server node-1 pgaa-node-1:5432 rise 32
+        server node-2 pgaa-node-2:5432 rise 32
+        server node-3 pgaa-node-3:5432 rise 32
+        server node-4 pgaa-node-4:5432 rise 32
+    # For applications that may write to any node, and for reads. A node that is more than two seconds behind the
+    # others gets none of them.
+    listen postgres-any
+        bind *:5433
+        balance leastconn
+        option httpchk GET /readyz?max_lag=2s
+        http-check disable-on-404
+        http-check expect status 200
+        server node-0 pgaa-node-0:5432
+        server node-1 pgaa-node-1:5432
+        server node-2 pgaa-node-2:5432
+        server node-3 pgaa-node-3:5432
+        server node-4 pgaa-node-4:5432
     frontend metrics
         bind :7433
         mode http
         monitor-uri /livez
         http-request use-service prometheus-exporter if { path /metrics }
-    backend home
-        option httpchk GET /home
-        # A draining node answers 404, and ends its sessions itself, between two transactions.
-        http-check disable-on-404
-        server node-0 pgaa-node-0:5432
-        server node-1 pgaa-node-1:5432
-        server node-2 pgaa-node-2:5432
-        server node-3 pgaa-node-3:5432
-        server node-4 pgaa-node-4:5432
-    # For a writer in another site, and for the mode "any" without a majority.
-    backend writable
-        balance first
-        option httpchk GET /writable
-        http-check disable-on-404
-        server node-0 pgaa-node-0:5432
-        server node-1 pgaa-node-1:5432
-        server node-2 pgaa-node-2:5432
-        server node-3 pgaa-node-3:5432
-        server node-4 pgaa-node-4:5432
 ---
 # Applications connect here. It always leads to a node that takes writes.
 apiVersion: v1
 kind: Service
 metadata:
   name: pgaa
-  labels: {app.kubernetes.io/name: pgaa}
+  labels: {"app.kubernetes.io/component":"database","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa","app.kubernetes.io/version":"0.5.0"}
 spec:
+  type: ClusterIP
   selector: {app.kubernetes.io/name: pgaa-proxy}
   sessionAffinity: None
   ports:
@@ -112,7 +145,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: pgaa-any
-  labels: {app.kubernetes.io/name: pgaa}
+  labels: {"app.kubernetes.io/component":"database","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa","app.kubernetes.io/version":"0.5.0"}
 spec:
   selector: {app.kubernetes.io/name: pgaa}
   ports:
@@ -123,7 +156,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: pgaa-nodes
-  labels: {app.kubernetes.io/name: pgaa}
+  labels: {"app.kubernetes.io/component":"database","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa","app.kubernetes.io/version":"0.5.0"}
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -136,7 +169,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: pgaa-node-0
-  labels: {app.kubernetes.io/name: pgaa}
+  labels: {"app.kubernetes.io/component":"database","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa","app.kubernetes.io/version":"0.5.0"}
 spec:
   publishNotReadyAddresses: true
   selector: {statefulset.kubernetes.io/pod-name: pgaa-0}
@@ -151,7 +184,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: pgaa-node-1
-  labels: {app.kubernetes.io/name: pgaa}
+  labels: {"app.kubernetes.io/component":"database","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa","app.kubernetes.io/version":"0.5.0"}
 spec:
   publishNotReadyAddresses: true
   selector: {statefulset.kubernetes.io/pod-name: pgaa-1}
@@ -166,7 +199,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: pgaa-node-2
-  labels: {app.kubernetes.io/name: pgaa}
+  labels: {"app.kubernetes.io/component":"database","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa","app.kubernetes.io/version":"0.5.0"}
 spec:
   publishNotReadyAddresses: true
   selector: {statefulset.kubernetes.io/pod-name: pgaa-2}
@@ -181,7 +214,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: pgaa-node-3
-  labels: {app.kubernetes.io/name: pgaa}
+  labels: {"app.kubernetes.io/component":"database","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa","app.kubernetes.io/version":"0.5.0"}
 spec:
   publishNotReadyAddresses: true
   selector: {statefulset.kubernetes.io/pod-name: pgaa-3}
@@ -196,7 +229,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: pgaa-node-4
-  labels: {app.kubernetes.io/name: pgaa}
+  labels: {"app.kubernetes.io/component":"database","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa","app.kubernetes.io/version":"0.5.0"}
 spec:
   publishNotReadyAddresses: true
   selector: {statefulset.kubernetes.io/pod-name: pgaa-4}
@@ -211,28 +244,21 @@ apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: pgaa-proxy
-  labels: {app.kubernetes.io/name: pgaa-proxy}
+  labels: {"app.kubernetes.io/component":"proxy","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa-proxy","app.kubernetes.io/version":"0.5.0"}
 spec:
   replicas: 2
   selector:
     matchLabels: {app.kubernetes.io/name: pgaa-proxy}
   template:
     metadata:
-      labels: {app.kubernetes.io/name: pgaa-proxy}
+      labels: {"app.kubernetes.io/component":"proxy","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa-proxy","app.kubernetes.io/version":"0.5.0"}
       annotations:
-        checksum/config: "b3e50e0743b21863e64a83d95258fc0d9371c580cacfc42af8d2860e3ec248a8"
+        checksum/config: "350c8d3e63ab6d7053545a6407b3303f6838d378298488bf2a94f036df4b878c"
     spec:
       automountServiceAccountToken: false
       # Kubernetes would set variables that begin with PGAA_, as the agent's settings do.
       enableServiceLinks: false
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 999
-        runAsGroup: 999
-        fsGroup: 999
-        # Otherwise each start would open PostgreSQL's files to the group, and PostgreSQL refuses that.
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
+      securityContext: {"fsGroup":999,"fsGroupChangePolicy":"OnRootMismatch","runAsGroup":999,"runAsNonRoot":true,"runAsUser":999,"seccompProfile":{"type":"RuntimeDefault"}}
       topologySpreadConstraints:
         - topologyKey: kubernetes.io/hostname
           maxSkew: 1
@@ -273,7 +299,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: pgaa
-  labels: {app.kubernetes.io/name: pgaa}
+  labels: {"app.kubernetes.io/component":"database","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa","app.kubernetes.io/version":"0.5.0"}
 spec:
   serviceName: pgaa-nodes
   replicas: 3
@@ -283,7 +309,7 @@ spec:
     matchLabels: {app.kubernetes.io/name: pgaa}
   template:
     metadata:
-      labels: {app.kubernetes.io/name: pgaa}
+      labels: {"app.kubernetes.io/component":"database","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa","app.kubernetes.io/version":"0.5.0"}
       annotations:
         checksum/config: "63c2844b3df0cef98f3b98a2505e53d4b945ef6d395a7894e5411d663a15dfe6"
         prometheus.io/scrape: "true"
@@ -292,14 +318,7 @@ spec:
       automountServiceAccountToken: false
       # Kubernetes would set variables that begin with PGAA_, as the agent's settings do.
       enableServiceLinks: false
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 999
-        runAsGroup: 999
-        fsGroup: 999
-        # Otherwise each start would open PostgreSQL's files to the group, and PostgreSQL refuses that.
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
+      securityContext: {"fsGroup":999,"fsGroupChangePolicy":"OnRootMismatch","runAsGroup":999,"runAsNonRoot":true,"runAsUser":999,"seccompProfile":{"type":"RuntimeDefault"}}
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:

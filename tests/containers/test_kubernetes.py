@@ -132,6 +132,8 @@ def check_first_day():
     for host in ("$host", "pgaa", "pgaa-any"):
         psql = f'psql "$uri&host={host}&sslmode=verify-full&sslrootcert=/tls/root.crt" -Atc "select user"'
         assert shell(f"kubectl exec client -- sh -c '{psql}'") == "shop"
+    write = 'psql "$uri_all_hosts" -Atc "show transaction_read_only"'
+    assert shell(f"kubectl exec client -- sh -c '{write}'") == "off"
     assert "pgaa_" in shell(f"curl -fsS --noproxy '*' http://{get('pod pgaa-0')['status']['podIP']}:7433/metrics")
     shell("! kubectl exec pgaa-0 -- psql -c 'select no_such_column'")
     eventually(lambda: "no_such_column" in shell("kubectl logs pgaa-0"), 20)
@@ -141,7 +143,7 @@ def check_first_day():
 
 @pytest.mark.parametrize("mode", ["home", "any"])
 def test_a_mesh_needs_no_hand_on_a_pod(mode):
-    shell(manual("Install")[0].replace("mode=home", f"mode={mode}"))
+    shell(manual("Install")[0].replace("mode=home", f"mode={mode},proxyReplicas=4"))
     ledger = create_table()
     check_first_day()
 
@@ -167,9 +169,14 @@ def test_a_mesh_needs_no_hand_on_a_pod(mode):
 
     dead = get(f"pod {eventually(home)}")["spec"]["nodeName"]
     proxies = [it["spec"]["nodeName"] for it in get("pods -l app.kubernetes.io/name=pgaa-proxy")["items"]]
-    with load(ledger, f"the home's machine dies with {proxies.count(dead)} proxies", "m4" if dead != "m4" else "m3"):
-        run(*HOSTS, "cut", dead)
-    with load(ledger, "its return", "m4" if dead != "m4" else "m3"):
+    assert dead in proxies
+    client = "m4" if dead != "m4" else "m3"
+    hosts = ",".join(get(f"service pgaa-node-{it}")["spec"]["clusterIP"] for it in range(3))
+    direct = f"{conninfo()} host={hosts} target_session_attrs=read-write"
+    with load(ledger, "the home's machine dies with its proxy", client):
+        with ledger.writing("the same, with all hosts", [*HOSTS, "run", client], direct):
+            run(*HOSTS, "cut", dead)
+    with load(ledger, "its return", client):
         run(*HOSTS, "machine", dead[1:])
         await_mesh()
     ledger.check(sql, PODS)

@@ -1,4 +1,7 @@
-# See docs/kubernetes.md. All objects are named after the release.
+# See docs/kubernetes.md.
+
+# The names of all objects begin with this. By default it is the release's name, or RELEASE-pgaa if this chart is a dependency.
+fullnameOverride: ""
 
 # Your build of packaging/oci/Containerfile.
 image: ""
@@ -16,7 +19,8 @@ name: shop
 database: shop
 user: shop
 
-# The user's first password, and the join token. Each is generated if it is empty.
+# The user's first password, and the join token. Each is generated if it is empty. A later password changes only the secret,
+# so set it with ALTER ROLE too.
 password: ""
 token: ""
 # With false, you provide the secrets RELEASE-token (key: token) and RELEASE-app (key: password).
@@ -50,8 +54,22 @@ resources:
   limits: {memory: 3Gi}
 # With false, several nodes can share a machine, and fail together.
 onePerMachine: true
+# For the nodes' pods. `affinity` replaces onePerMachine. To use several zones, give a constraint on topology.kubernetes.io/zone.
+affinity: {}
+topologySpreadConstraints: []
+
+# For the pods of nodes and proxies. A user ID other than 999 must be in the image's /etc/passwd.
 nodeSelector: {}
 tolerations: []
+priorityClassName: ""
+podAnnotations: {}
+podLabels: {}
+podSecurityContext: {}
+
+# The service that applications connect to.
+service:
+  type: ClusterIP
+  annotations: {}
 
 proxyReplicas: 2
 clusterDomain: cluster.local

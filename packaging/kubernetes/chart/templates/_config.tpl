@@ -19,14 +19,15 @@
 {{/* agent.toml. The founders are more than half of the pods, so that only one mesh can form. */}}
 {{- define "pgaa.agent" -}}
 {{- $v := .Values -}}
+{{- $full := include "pgaa.name" . -}}
 {{- $seeds := list -}}
 {{- range $v.sites }}{{ $seeds = concat $seeds . }}{{ else -}}
 {{- range div $v.replicas 2 | add 1 | max 3 | min $v.replicas | int | until -}}
-{{- $seeds = printf "%s-node-%d" $.Release.Name . | append $seeds -}}
+{{- $seeds = printf "%s-node-%d" $full . | append $seeds -}}
 {{- end -}}
 {{- end -}}
 {{- $names := list -}}
-{{- range list .Release.Name (print .Release.Name "-any") -}}
+{{- range list $full (print $full "-any") -}}
 {{- $name := print . "." $.Release.Namespace -}}
 {{- $names = list . $name (print $name ".svc") (print $name ".svc." $v.clusterDomain) | concat $names -}}
 {{- end -}}
@@ -48,56 +49,49 @@
 {{- range $section, $keys := mergeOverwrite (deepCopy $config) $v.settings }}
 {{- if $keys }}
 [{{ $section }}]
-{{- range $key, $value := $keys }}
-{{ $key }} = {{ toJson $value }}
-{{- end }}
+{{- include "pgaa.assignments" (list "" $keys) }}
 {{- end }}
 {{- end }}
 {{- end -}}
 
+{{/* Lines of TOML, for (list PREFIX KEYS). Helm reads the dot in an extension's parameter as a nested map. */}}
+{{- define "pgaa.assignments" -}}
+{{- range $key, $value := last . }}
+{{- if kindIs "map" $value }}
+{{- include "pgaa.assignments" (list (print (first $) $key ".") $value) }}
+{{- else }}
+{{ first $ }}{{ $key }} = {{ toJson $value }}
+{{- end }}
+{{- end }}
+{{- end -}}
+
+{{/* haproxy.cfg. `pgaa-agent balancer` fills in the same template: a line with @NAME@ is repeated for each node. */}}
 {{- define "pgaa.haproxy" -}}
+{{- $name := include "pgaa.name" . -}}
+{{- $local := empty .Values.sites | ternary "" " on-marked-up shutdown-backup-sessions" -}}
+{{- $nodes := list -}}
+{{- range include "pgaa.services" . | int | until -}}
+{{- $nodes = list (print "node-" .) (printf "%s-node-%d" $name .) $local | append $nodes -}}
+{{- end -}}
+{{- range $site, $addresses := omit .Values.sites .Values.site }}{{ range $number, $address := $addresses -}}
+{{- $nodes = list (printf "%s-%d" $site $number) $address " backup inter 1s fastinter 500ms" | append $nodes -}}
+{{- end }}{{ end -}}
 global
     log stdout format raw local0 notice
     maxconn 4000
-defaults
-    mode tcp
-    log global
-    option redispatch 1
-    option tcpka
-    timeout connect 1s
-    timeout check 1s
-    timeout client 24d
-    timeout server 24d
-    default-server check port 7434 inter 500ms downinter 250ms fall 2 rise 1 on-marked-down shutdown-sessions
-frontend postgres
-    bind :5432
-    use_backend home if { nbsrv(home) gt 0 }
-    default_backend writable
+{{- $home := empty .Values.sites | ternary "/home" "/home/site" }}
+{{- range $line := .Files.Get "files/haproxy.cfg" | replace "@PORT@" "7434" | replace "@RESOLVE@" "" | replace "@HOME@" $home | trim | splitList "\n" }}
+{{- if contains "@NAME@" $line }}
+{{- range $nodes }}
+{{ $line | replace "@NAME@" (first .) | replace "@ADDRESS@" (print (index . 1) ":5432") | replace "@SITE@" (last .) }}
+{{- end }}
+{{- else if $line }}
+{{ $line }}
+{{- end }}
+{{- end }}
 frontend metrics
     bind :7433
     mode http
     monitor-uri /livez
     http-request use-service prometheus-exporter if { path /metrics }
-backend home
-    option httpchk GET /home{{ if .Values.sites }}/site{{ end }}
-    # A draining node answers 404, and ends its sessions itself, between two transactions.
-    http-check disable-on-404
-{{- include "pgaa.servers" . }}
-# For a writer in another site, and for the mode "any" without a majority.
-backend writable
-    balance first
-    option httpchk GET /writable
-    http-check disable-on-404
-{{- include "pgaa.servers" . }}
-{{- range $site, $addresses := omit .Values.sites .Values.site }}
-{{- range $number, $address := $addresses }}
-    server {{ $site }}-{{ $number }} {{ $address }}:5432 inter 1s downinter 500ms
-{{- end }}
-{{- end }}
-{{- end -}}
-
-{{- define "pgaa.servers" -}}
-{{- range include "pgaa.services" . | int | until }}
-    server node-{{ . }} {{ $.Release.Name }}-node-{{ . }}:5432
-{{- end }}
 {{- end -}}

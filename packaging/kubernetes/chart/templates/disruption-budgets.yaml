@@ -1,10 +1,11 @@
-{{- range list .Release.Name (print .Release.Name "-proxy") }}
+{{- $name := include "pgaa.name" . }}
+{{- range $component, $_ := dict "database" $name "proxy" (print $name "-proxy") }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: {{ . }}
-  labels: {app.kubernetes.io/name: {{ . }}}
+  labels: {{ include "pgaa.labels" (list $ . $component) }}
 spec:
   maxUnavailable: 1
   selector:

@@ -1,13 +1,13 @@
-{{- $name := .Release.Name }}
+{{- $name := include "pgaa.name" . }}
 {{- $prefix := empty .Values.sites | ternary "" (print .Values.site "-") }}
 {{- if gt (print $prefix $name | len) 29 }}
-{{- fail "a node's name has at most 32 characters: shorten the name of the release or the site" }}
+{{- fail "a node's name has at most 32 characters: shorten the name of the release or the site, or set fullnameOverride" }}
 {{- end }}
 apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ $name }}
-  labels: {app.kubernetes.io/name: {{ $name }}}
+  labels: {{ include "pgaa.labels" (list $ $name "database") }}
 data:
   agent.toml: |
     {{- include "pgaa.agent" . | trim | nindent 4 }}
@@ -16,7 +16,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ $name }}
-  labels: {app.kubernetes.io/name: {{ $name }}}
+  labels: {{ include "pgaa.labels" (list $ $name "database") }}
 spec:
   serviceName: {{ $name }}-nodes
   replicas: {{ include "pgaa.replicas" . }}
@@ -26,14 +26,20 @@ spec:
     matchLabels: {app.kubernetes.io/name: {{ $name }}}
   template:
     metadata:
-      labels: {app.kubernetes.io/name: {{ $name }}}
+      labels: {{ include "pgaa.podLabels" (list $ $name "database") }}
       annotations:
+        {{- with .Values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
         checksum/config: {{ include "pgaa.agent" . | sha256sum | quote }}
         prometheus.io/scrape: "true"
         prometheus.io/port: "7433"
     spec:
       {{- include "pgaa.pod" . | nindent 6 }}
-      {{- if .Values.onePerMachine }}
+      {{- with .Values.topologySpreadConstraints }}
+      topologySpreadConstraints: {{ toJson . }}
+      {{- end }}
+      {{- if .Values.affinity }}
+      affinity: {{ toJson .Values.affinity }}
+      {{- else if .Values.onePerMachine }}
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
@@ -60,6 +66,11 @@ spec:
                   echo "the service $service has no address: raise the value maxReplicas" >&2
                   exit 1
               }
+              {{- if eq (int .Values.replicas) 1 }}
+              # With a seed's name, any one pod could found a mesh. With its address, only that pod can.
+              seed=$(getent hosts {{ $name }}-node-0)
+              export PGAA_CLUSTER__SEEDS=${seed%% *}
+              {{- end }}
               {{- end }}
               PGAA_NETWORK__ADVERTISE=${address%% *} exec pgaa-agent container
           env:

@@ -1,9 +1,9 @@
-{{- $name := print .Release.Name "-proxy" }}
+{{- $name := print (include "pgaa.name" .) "-proxy" }}
 apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ $name }}
-  labels: {app.kubernetes.io/name: {{ $name }}}
+  labels: {{ include "pgaa.labels" (list $ $name "proxy") }}
 data:
   haproxy.cfg: |
     {{- include "pgaa.haproxy" . | nindent 4 }}
@@ -13,15 +13,16 @@ apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: {{ $name }}
-  labels: {app.kubernetes.io/name: {{ $name }}}
+  labels: {{ include "pgaa.labels" (list $ $name "proxy") }}
 spec:
   replicas: {{ .Values.proxyReplicas }}
   selector:
     matchLabels: {app.kubernetes.io/name: {{ $name }}}
   template:
     metadata:
-      labels: {app.kubernetes.io/name: {{ $name }}}
+      labels: {{ include "pgaa.podLabels" (list $ $name "proxy") }}
       annotations:
+        {{- with .Values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
         checksum/config: {{ include "pgaa.haproxy" . | sha256sum | quote }}
     spec:
       {{- include "pgaa.pod" . | nindent 6 }}

@@ -1,5 +1,5 @@
 {{- if .Values.createSecrets }}
-{{- $name := .Release.Name }}
+{{- $name := include "pgaa.name" . }}
 {{- $token := lookup "v1" "Secret" .Release.Namespace (print $name "-token") | dig "data" "token" "" | b64dec }}
 {{- $token = coalesce .Values.token $token }}
 {{- $password := lookup "v1" "Secret" .Release.Namespace (print $name "-app") | dig "data" "password" "" | b64dec }}
@@ -12,14 +12,19 @@
 {{- $host := printf "%s.%s.svc" $name .Release.Namespace }}
 {{- $uri := printf "postgresql://%s:%s@%s:5432/%s?sslmode=require&connect_timeout=2"
   (urlquery .Values.user) (urlquery $password) $host (urlquery .Values.database) | replace "+" "%20" }}
-{{- $app := dict "host" $host "port" "5432" "dbname" .Values.database "username" .Values.user "password" $password "uri" $uri }}
+{{- $hosts := list }}
+{{- range .Values.sites }}{{ range . }}{{ $hosts = contains ":" . | ternary (printf "[%s]" .) . | append $hosts }}{{ end }}{{ else }}
+{{- range include "pgaa.replicas" . | int | until }}{{ $hosts = printf "%s-node-%d.%s.svc" $name . $.Release.Namespace | append $hosts }}{{ end }}
+{{- end }}
+{{- $direct := print ($uri | replace (printf "@%s:5432/" $host) (printf "@%s/" (join "," $hosts))) "&target_session_attrs=read-write&tcp_user_timeout=2000" }}
+{{- $app := dict "host" $host "port" "5432" "dbname" .Values.database "username" .Values.user "password" $password "uri" $uri "uri_all_hosts" $direct }}
 {{- range $suffix, $data := dict "token" (dict "token" $token) "app" $app }}
 ---
 apiVersion: v1
 kind: Secret
 metadata:
   name: {{ $name }}-{{ $suffix }}
-  labels: {app.kubernetes.io/name: {{ $name }}}
+  labels: {{ include "pgaa.labels" (list $ $name "database") }}
   # The volumes and the backups outlive the release too.
   annotations: {helm.sh/resource-policy: keep}
 data:

@@ -1,11 +1,15 @@
-{{- $name := .Release.Name }}
+{{- $name := include "pgaa.name" . }}
 # Applications connect here. It always leads to a node that takes writes.
 apiVersion: v1
 kind: Service
 metadata:
   name: {{ $name }}
-  labels: {app.kubernetes.io/name: {{ $name }}}
+  labels: {{ include "pgaa.labels" (list $ $name "database") }}
+  {{- with dig "annotations" "" (default dict .Values.service) }}
+  annotations: {{ toJson . }}
+  {{- end }}
 spec:
+  type: {{ dig "type" "ClusterIP" (default dict .Values.service) }}
   selector: {app.kubernetes.io/name: {{ $name }}-proxy}
   sessionAffinity: None
   ports:
@@ -16,7 +20,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ $name }}-any
-  labels: {app.kubernetes.io/name: {{ $name }}}
+  labels: {{ include "pgaa.labels" (list $ $name "database") }}
 spec:
   selector: {app.kubernetes.io/name: {{ $name }}}
   ports:
@@ -27,7 +31,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ $name }}-nodes
-  labels: {app.kubernetes.io/name: {{ $name }}}
+  labels: {{ include "pgaa.labels" (list $ $name "database") }}
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -41,7 +45,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ $name }}-node-{{ . }}
-  labels: {app.kubernetes.io/name: {{ $name }}}
+  labels: {{ include "pgaa.labels" (list $ $name "database") }}
 spec:
   {{- if and $.Values.sites (eq $.Values.addressType "LoadBalancer") }}
   type: LoadBalancer
