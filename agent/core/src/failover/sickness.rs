@@ -300,6 +300,13 @@ impl ServerHealth {
             .or(slow)
     }
 
+    /// Has a probe of this server completed just now?
+    #[must_use]
+    pub fn is_committing(&self, node: NodeId, now: Mono) -> bool {
+        let last = self.servers.get(&node).and_then(|it| it.last);
+        last.is_some_and(|(_, at)| now.since(at) <= GAP_MAX)
+    }
+
     /// Is it sick, or has it been lately?
     #[must_use]
     pub fn was_sick(&self, node: NodeId, now: Mono) -> bool {

@@ -65,6 +65,7 @@ pub enum FindingCode {
     NodeSick,
     NotReady,
     NotificationsQueued,
+    ObservationBlocked,
     PagesDamaged,
     CertificateExpires,
     WraparoundNear,

@@ -1,6 +1,7 @@
 //! The loop: observe, plan, act, report. Events only wake it.
 
 use super::act::{self, Dsns};
+use super::blocked;
 use super::upgrade;
 use crate::daemon::cluster::heartbeat;
 use crate::daemon::config::next_start::StartJudge;
@@ -180,6 +181,9 @@ impl Reconciler {
     /// One turn. Returns how long the next may wait when nothing wakes it.
     async fn run_once(&mut self) -> Duration {
         let mut observation = self.observe().await;
+        if blocked::keep_last_report(&self.node, &observation.observed) {
+            return IDLE_INTERVAL;
+        }
         if self.upgrade_if_due(&observation).await {
             observation = self.observe().await;
         }
@@ -233,6 +237,9 @@ impl Reconciler {
                 return outcome;
             }
             let observation = self.observe().await;
+            if blocked::keep_last_report(&node, &observation.observed) {
+                continue;
+            }
             let inputs = observation.inputs(&node, &self.memory);
             let (plan, (_, home)) = (
                 make_plan(&inputs),

@@ -1,6 +1,7 @@
 //! The loop: observe, plan, act, report.
 
 pub mod act;
+mod blocked;
 pub mod main_loop;
 pub mod status;
 pub mod upgrade;

@@ -62,6 +62,7 @@ fn generic_summary(code: FindingCode) -> Option<&'static str> {
         Code::TokenRefused => "the members refuse this node's join token",
         Code::SettingDrift => "a setting differs from what the mesh needs",
         Code::SubscriberStuck => "another member can't apply a transaction",
+        Code::ObservationBlocked => "the agent can't read its server's state",
         Code::TokenLongLived => "a join token stays valid for days",
         Code::TransactionRetainsWal => "an open transaction retains WAL",
         Code::ConsumerStale => "a consumer has missed changes",

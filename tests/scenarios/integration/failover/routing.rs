@@ -36,6 +36,16 @@ fn one_writer_stays_during_a_migration_and_moves_when_its_agent_is_stopped() -> 
         migration.query("commit")?;
         ensure!(home(members)?.name() == first.name());
 
+        // As VACUUM FULL does.
+        let maintenance = Session::open_as_admin(first)?;
+        maintenance.query("begin; lock pgaa.heartbeat")?;
+        for _ in 0..15 {
+            sleep(seconds(1));
+            ensure!(home(members)?.name() == first.name());
+        }
+        first.tells("observation_blocked", "PostgreSQL commits")?;
+        maintenance.query("commit")?;
+
         first.kill9_agent()?;
         let rest = others(members, first);
         await_home(cluster, &rest)?;
