@@ -4,6 +4,7 @@
 //! with one line on what each module does and one on what it must not know.
 
 pub mod backup;
+pub mod balancer;
 pub mod cli;
 pub mod clock;
 pub mod config;
@@ -26,6 +27,7 @@ pub mod renamed;
 pub mod restore;
 pub mod telemetry;
 pub mod trust;
+pub mod user_data;
 #[cfg(test)]
 mod wording;
 pub mod words;

@@ -257,6 +257,14 @@ fn no_secret(what: &'static str, files: &[PathBuf]) -> BackupConfError {
     }
 }
 
+/// The passphrase, if the backups are encrypted.
+#[must_use]
+pub fn passphrase(settings: &Settings) -> Option<Zeroizing<String>> {
+    let backup = &settings.backup;
+    backup.repository.as_ref()?;
+    read_secret("passphrase", &backup.cipher_files).ok()?
+}
+
 fn add_encryption(lines: &mut Lines, backup: &BackupSettings) -> Result<(), BackupConfError> {
     const WHAT: &str = "pass phrase of the repository";
     match read_secret(WHAT, &backup.cipher_files)? {

@@ -13,7 +13,7 @@ mod run;
 mod trial;
 mod version;
 
-pub use conf::BackupConfError;
+pub use conf::{BackupConfError, passphrase};
 pub use error::{BackupError, Cause};
 pub use info::BackupNotes;
 pub use listing::{ListedMesh, Listing};

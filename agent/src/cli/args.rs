@@ -1,10 +1,11 @@
 //! The arguments, as clap reads them. Only names and types; what they do is in the modules
 //! beside this one.
 
-use super::cloud_init::RenderArgs;
+use super::cloud_init::{CurrentArgs, RenderArgs};
 use super::config::ConfigCommand;
 use super::duration::read_duration;
 use super::restore::{PastArgs, RestoreCommand};
+use crate::balancer::BalancerFile;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use clap_complete::Shell;
 use std::path::PathBuf;
@@ -172,8 +173,22 @@ pub enum Command {
     /// Print the connection string for applications, and the root certificate for sslmode=verify-full
     ///
     /// Save the whole output in the file that sslrootcert names in the connection string. The certificate stays
-    /// valid until you restore the mesh, or replace its keys other than by a routine rotation.
+    /// valid until you replace the mesh's keys other than by a routine rotation. It also survives a restore of the latest
+    /// state from encrypted backups.
     Connection(OutputArg),
+    /// Print the user-data or the files of a load balancer for this mesh
+    ///
+    /// Print them again when a node gets another address, or a role another password.
+    Balancer {
+        /// What to print
+        #[arg(value_enum, default_value_t = BalancerFile::UserData)]
+        file: BalancerFile,
+        /// Lead to the nodes of this site, and to others only while none of these takes writes
+        #[arg(long)]
+        site: Option<String>,
+    },
+    /// Print the configuration with which Prometheus scrapes this mesh
+    Prometheus,
     /// Restart the servers, rotate the keys, or restore the whole mesh
     #[command(subcommand)]
     Cluster(ClusterCommand),
@@ -210,6 +225,9 @@ pub enum Command {
         /// Run only the agent if the configuration is for a PostgreSQL in another container
         #[arg(long)]
         detect_sidecar: bool,
+        /// PostgreSQL's options, like -c max_connections=200
+        #[arg(last = true)]
+        server_options: Vec<String>,
     },
     /// Print user-data for new machines
     #[command(subcommand)]
@@ -578,6 +596,11 @@ pub enum UpgradeCommand {
 pub enum CloudInitCommand {
     /// Print user-data with a new join token: the same for every machine
     Render(Box<RenderArgs>),
+    /// Print the user-data of this running mesh, with its present settings and a valid join token
+    ///
+    /// Run it as root on a node. New machines get that node's site and role. The options default to those with which its own
+    /// user-data was rendered.
+    Current(Box<CurrentArgs>),
 }
 
 /// `image`

@@ -3,22 +3,22 @@
 use super::args::Global;
 use super::exit::{CommandFailure, Exit};
 use super::{local, session};
-use crate::container::environment;
 use crate::container::supervisor::{StopReason, Supervisor};
+use crate::container::{environment, init_scripts};
 use crate::restore::found::MeshRestore;
 use crate::telemetry;
 use log::LevelFilter;
 use std::process::Command;
 
 /// Configures and provisions a node, and runs it until the stop signal.
-pub async fn run_node(global: &Global) -> Result<Exit, CommandFailure> {
+pub async fn run_node(global: &Global, server_options: &[String]) -> Result<Exit, CommandFailure> {
     if nix::unistd::geteuid().is_root() {
         let text = "a node doesn't run as root: run the container as the user postgres (999)";
         return Err(CommandFailure::new(Exit::Configuration, text.to_owned()));
     }
     telemetry::init_log(LevelFilter::Info, "")?;
     let sources = session::config_sources(global);
-    environment::write_layer(&sources)
+    environment::write_layer(&sources, server_options)
         .map_err(|error| CommandFailure::new(Exit::Configuration, format!("{error:#}")))?;
     let (settings, executable) = (
         session::load_config(global)?.settings,
@@ -33,10 +33,20 @@ pub async fn run_node(global: &Global) -> Result<Exit, CommandFailure> {
     };
     let starts_server =
         !settings.policy.is_witness && MeshRestore::interrupted(&settings)?.is_none();
-    let supervisor = Supervisor::new(&sources, settings, &program)?;
+    let supervisor = Supervisor::new(&sources, settings.clone(), &program)?;
+    let ensure_initialised = || {
+        if init_scripts::are_unfinished(&settings) {
+            return Err(CommandFailure::new(
+                Exit::Configuration,
+                init_scripts::UNFINISHED,
+            ));
+        }
+        Ok(())
+    };
+    ensure_initialised()?;
     local::run_provision(global)?;
     Ok(match supervisor.run(starts_server).await {
         StopReason::Signal => Exit::Ok,
-        StopReason::Misconfigured => Exit::Configuration,
+        StopReason::Misconfigured => ensure_initialised().map(|()| Exit::Configuration)?,
     })
 }

@@ -28,6 +28,8 @@ const GROUPS: [(&str, &[&str]); 4] = [
         &[
             "config",
             "connection",
+            "balancer",
+            "prometheus",
             "cloud-init",
             "container",
             "image",

@@ -102,8 +102,11 @@ fn dispatch_command(global: Global, command: Command) -> Result<Exit, CommandFai
         Command::Run => run_daemon(g),
         Command::Container {
             detect_sidecar: true,
+            ..
         } if environment::is_sidecar(&session::config_sources(g)) => run_daemon(g),
-        Command::Container { .. } => run_blocking(container::run_node(g)),
+        Command::Container { server_options, .. } => {
+            run_blocking(container::run_node(g, &server_options))
+        }
         Command::Status {
             watch: true,
             output,
@@ -186,6 +189,15 @@ fn dispatch_command(global: Global, command: Command) -> Result<Exit, CommandFai
             Act::Config(ConfigAct::Connection),
             output,
         )),
+        Command::Balancer { file, site } => {
+            let act = Act::Config(ConfigAct::Balancer { file, site });
+            run_blocking(acting::run_act(g, act, Output::Text))
+        }
+        Command::Prometheus => run_blocking(acting::run_act(
+            g,
+            Act::Config(ConfigAct::ScrapeJob),
+            Output::Text,
+        )),
         Command::Token(command) => run_blocking(acting::run_token(g, command)),
         Command::Sequences(command) => run_blocking(acting::run_sequences(g, command)),
         Command::Schema(SchemaCommand::Log { limit, output }) => {
@@ -204,6 +216,9 @@ fn dispatch_command(global: Global, command: Command) -> Result<Exit, CommandFai
         }
         Command::CloudInit(CloudInitCommand::Render(arguments)) => {
             cloud_init::render_user_data(&arguments)
+        }
+        Command::CloudInit(CloudInitCommand::Current(arguments)) => {
+            run_blocking(cloud_init::print_current(g, &arguments))
         }
         Command::Image(command) => local::run_image(g, command),
         Command::Completion { shell } => local::print_completion(shell),

@@ -114,6 +114,7 @@ impl ConfigKey {
                 "max_nodes",
                 "notify",
                 "replace_after_s",
+                "wanted_nodes",
             ]
             .contains(&leaf),
             ("network", leaf) => {

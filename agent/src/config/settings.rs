@@ -24,6 +24,8 @@ pub struct Settings {
     pub token_files: Vec<PathBuf>,
     /// `cluster.late_joins_h`: how long after the founding further machines may join with that token.
     pub late_joins: Duration,
+    /// `cluster.wanted_nodes`, if it is set.
+    pub wanted_nodes: Option<u16>,
 
     /// `cluster.notify`: do notifications reach all nodes? `None` leaves it to the release that has founded the mesh.
     pub notifies: Option<bool>,

@@ -180,7 +180,10 @@ impl Check<'_> {
             schema_wait: Some(Duration::from_secs(self.number("postgres.schema_wait_s")))
                 .filter(|wait| !wait.is_zero()),
             late_joins: Duration::from_secs(3_600 * self.number::<u64>("cluster.late_joins_h")),
-
+            wanted_nodes: self
+                .merged
+                .set("cluster.wanted_nodes")
+                .map(|_| self.number("cluster.wanted_nodes")),
             notifies: self.text("cluster.notify").map(|word| word == "all"),
             stall_timeout: match self.number("cluster.stall_timeout_s") {
                 0 => Duration::ZERO,

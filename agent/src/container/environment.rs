@@ -2,6 +2,7 @@
 //!
 //! The layer is a file, so that commands run by `docker exec` see the same settings as the agent.
 
+use super::server_options::parse_options;
 use crate::config::{Merged, SettingValue, Sources, container_layer};
 use crate::durable;
 use crate::trust::JoinToken;
@@ -26,8 +27,8 @@ pub fn is_sidecar(sources: &Sources) -> bool {
         || !has_password && stated.set("postgres.database").is_some()
 }
 
-/// Writes the layer and the secrets that it names.
-pub fn write_layer(sources: &Sources) -> anyhow::Result<()> {
+/// Writes the layer and the secrets that it names. `server_options` are those of `postgres`.
+pub fn write_layer(sources: &Sources, server_options: &[String]) -> anyhow::Result<()> {
     let run_dir = Merged::read_all(sources)
         .0
         .path("paths.run_dir")
@@ -38,10 +39,13 @@ pub fn write_layer(sources: &Sources) -> anyhow::Result<()> {
     durable::remove(&file)?;
     let mut layer = Layer {
         sources,
-        stated: Merged::read_all(sources).0,
+        stated: Merged::read(sources)?,
         run_dir,
         document: DocumentMut::new(),
     };
+    for (name, text) in parse_options(server_options)? {
+        layer.document["parameters"][&name] = value(text);
+    }
     layer.add_database()?;
     let state_dir = layer.add_directories()?;
     layer.add_cluster(&state_dir)?;
@@ -98,10 +102,12 @@ impl Layer<'_> {
             !password.contains(['\r', '\n']),
             "POSTGRES_PASSWORD must be one line"
         );
+        // As in the official image, only those who can enter the container need no password.
+        let mut rules = Array::from_iter(["local all all trust"]);
         if !self.is_stated("postgres.clients") {
-            self.document["postgres"]["access_rules"] =
-                value(Array::from_iter(["host all all all scram-sha-256"]));
+            rules.push("host all all all scram-sha-256");
         }
+        self.document["postgres"]["access_rules"] = value(rules);
         self.set_secret("postgres", "owner_password_file", &password)
     }
 
@@ -196,11 +202,6 @@ fn warn_of_unsupported(sources: &Sources) {
     {
         warn!("{name} is not supported, and has no effect");
     }
-    if Path::new("/docker-entrypoint-initdb.d").exists() {
-        warn!(
-            "the scripts in /docker-entrypoint-initdb.d are not run: run them once with psql when the mesh is ready"
-        );
-    }
 }
 
 #[cfg(test)]
@@ -224,7 +225,7 @@ mod tests {
 
     fn settings(root: &Path, variables: &[(&str, &str)]) -> anyhow::Result<Settings> {
         let sources = sources(root, variables);
-        write_layer(&sources)?;
+        write_layer(&sources, &[])?;
         Ok(config::load(&sources, &MachineFacts::of_machine(&sources))?.settings)
     }
 
@@ -269,6 +270,7 @@ mod tests {
         assert!(error(&[password, ("POSTGRES_PASSWORD_FILE", "/x")]).contains("both"));
         assert!(error(&[password, ("PGAA_TOKEN", "x")]).contains("PGAA_TOKEN"));
         assert!(error(&[password, ("PGAA_CLUSTER__SEEDS", "a,b")]).contains("bootstrap_expect"));
+        assert!(error(&[("PGAA_POSTGRES__DATABAS", "x")]).contains("did you mean"));
         fs::write(root.path().join("PG_VERSION"), "15").unwrap();
         assert!(error(&[password]).contains("another image"));
     }

@@ -3,7 +3,9 @@
 //! It must not know the mesh: the agent is a child process.
 
 pub mod environment;
+pub mod init_scripts;
 pub mod remedies;
 mod server_log;
+mod server_options;
 pub mod supervisor;
 mod watchdog;

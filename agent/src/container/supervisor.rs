@@ -1,7 +1,7 @@
 //! The container's first process: runs PostgreSQL and the agent, restarts them, and drains the node before it stops.
 
-use super::server_log;
 use super::watchdog::Watchdog;
+use super::{init_scripts, server_log};
 use crate::clock::Clocks;
 use crate::config::{self, MachineFacts, Settings, Sources};
 use crate::durable;
@@ -36,7 +36,7 @@ const MISCONFIGURED: i32 = 78;
 pub enum StopReason {
     /// `SIGINT` or `SIGTERM`.
     Signal,
-    /// The agent has refused its configuration.
+    /// The agent has refused its configuration, or an init script has failed.
     Misconfigured,
 }
 
@@ -139,6 +139,9 @@ impl<'a> Supervisor<'a> {
         self.server.start_at = self.agent.start_at.filter(|_| starts_server);
         loop {
             self.await_event().await;
+            if init_scripts::have_failed(&self.settings) {
+                self.stop_reason = Some(StopReason::Misconfigured);
+            }
             if let Some(reason) = self.stop_reason.take() {
                 self.stop().await;
                 return reason;

@@ -1,5 +1,6 @@
 //! Operators' requests about settings and restarts. It travels as JSON.
 
+use crate::balancer::BalancerFile;
 use crate::config::mesh::Edit;
 use pgaa_core::cluster::mesh_config::AppliedConfig;
 use pgaa_core::ids::NodeId;
@@ -29,6 +30,17 @@ pub enum ConfigAct {
     AllowWithoutModule,
     /// Return the connection string and the root certificate.
     Connection,
+    /// Return a file of a load balancer.
+    Balancer {
+        /// Which file.
+        file: BalancerFile,
+        /// The site whose nodes it prefers.
+        site: Option<String>,
+    },
+    /// Return the configuration of Prometheus.
+    ScrapeJob,
+    /// Return the join token for the mesh's current user-data.
+    UserDataToken,
 }
 
 /// How far a member has applied the settings.

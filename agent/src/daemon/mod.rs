@@ -305,6 +305,12 @@ fn spawn_workers(tasks: &mut Tasks, node: &DaemonContext) {
             "replaced",
             task_with(&node.for_join, join::replacement::export_when_replaced),
         ),
+        (
+            "surplus",
+            task_with(&node.for_cluster, |it| {
+                join::replacement::remove_surplus(it, Arc::clone(&node.for_failover))
+            }),
+        ),
         ("vouch", task_with(&node.for_cluster, clones::prove_unique)),
         ("address", task_with(&node.agent, watch_address)),
     ] {

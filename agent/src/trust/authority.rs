@@ -4,6 +4,7 @@
 //! not decide who is a member. The time is a parameter.
 
 mod root;
+mod sealed;
 
 use super::names::{self, BadCertificate, PeerName};
 use crate::durable::{self, DurableError};

@@ -203,8 +203,7 @@ impl Tokens {
         Ok(result)
     }
 
-    /// Makes a token that ends `ttl` from now, or when so many machines have joined with it. Its text
-    /// is shown by `reveal`, here and never again.
+    /// Makes a token that ends `ttl` from now, or when so many machines have joined with it.
     pub fn create(
         &self,
         now: Wall,
@@ -212,6 +211,18 @@ impl Tokens {
         machines_max: Option<u32>,
     ) -> Result<JoinToken, TokensError> {
         let token = JoinToken::mint()?;
+        self.add(&token, now, ttl, machines_max)?;
+        Ok(token)
+    }
+
+    /// Stores a new token with the terms of [`Tokens::create`].
+    pub fn add(
+        &self,
+        token: &JoinToken,
+        now: Wall,
+        ttl: Duration,
+        machines_max: Option<u32>,
+    ) -> Result<(), TokensError> {
         let entry = TokenEntry {
             secret: token.secret.clone(),
             created_at: now,
@@ -223,8 +234,17 @@ impl Tokens {
         self.change(|entries| {
             entries.insert(token.id.clone(), entry);
             Ok(())
-        })?;
-        Ok(token)
+        })
+    }
+
+    /// A known token, with its secret.
+    #[must_use]
+    pub fn token(&self, id: &TokenId) -> Option<JoinToken> {
+        let secret = self.lock().get(id)?.secret.clone();
+        Some(JoinToken {
+            id: id.clone(),
+            secret,
+        })
     }
 
     /// Takes over the token of the token file. It has no end until the founding gives it one

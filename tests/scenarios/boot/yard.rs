@@ -190,10 +190,24 @@ impl Yard {
 
     /// Destroys a machine with its disk, and makes a new one with its name and address, which is off.
     pub fn replace(&mut self, number: usize, user_data: &str) -> Result<&Machine> {
+        self.replace_from(self.image.clone(), number, user_data)
+    }
+
+    /// The same from the image that has no package of ours.
+    pub fn replace_bare(&mut self, number: usize, user_data: &str) -> Result<&Machine> {
+        self.replace_from(self.bare.clone(), number, user_data)
+    }
+
+    fn replace_from(&mut self, image: Image, number: usize, user_data: &str) -> Result<&Machine> {
         // Its file system is mounted only in a namespace that ends with it.
         drop(self.machines.remove(number));
         fs::remove_dir_all(self.directory.0.join(NAMES[number]))?;
-        self.insert(number, (self.image.clone(), None), user_data)
+        self.insert(number, (image, None), user_data)
+    }
+
+    /// The lines between the machines.
+    pub fn network(&self) -> &Network {
+        &self.net
     }
 
     /// Machines that are added from now on have this file.

@@ -4,7 +4,7 @@
 //! a setting means.
 
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 /// The most that names, values and files may take together: every exchange of records carries them.
@@ -20,6 +20,28 @@ pub struct MeshConfig {
     /// The content of settings that name a file.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub files: BTreeMap<String, MeshFile>,
+}
+
+/// What a database stores for the mesh that may be restored from its backups.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Inheritance {
+    /// The mesh's settings.
+    #[serde(flatten)]
+    pub config: MeshConfig,
+    /// Digests of the values that each of these settings has had, also in the node's files.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub former: BTreeMap<String, BTreeSet<String>>,
+    /// The root certificate and its key, encrypted with the repository's passphrase.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sealed_root: Option<String>,
+}
+
+impl Inheritance {
+    /// Is there nothing to inherit?
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        *self == Inheritance::default()
+    }
 }
 
 /// A file that all nodes get.

@@ -85,7 +85,7 @@ impl Founding {
         }
         if self.lacks_backup(requester) {
             return mine(
-                "votes only for a node that has restored the backup (restore.target_time)"
+                "votes only for a node that has restored the backup (restore.target_time), or has run the init scripts"
                     .to_owned(),
             );
         }

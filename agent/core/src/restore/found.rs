@@ -6,7 +6,7 @@
 //! mesh by accident.
 
 use super::Target;
-use crate::cluster::mesh_config::MeshConfig;
+use crate::cluster::mesh_config::Inheritance;
 use serde::{Deserialize, Serialize};
 
 /// One step. Each can be repeated, and is skipped when it was done.
@@ -85,8 +85,8 @@ pub struct MeshRestoreState {
     #[serde(default)]
     pub typed: Option<String>,
     /// The mesh's settings that the backup has.
-    #[serde(default, skip_serializing_if = "MeshConfig::is_initial")]
-    pub config: MeshConfig,
+    #[serde(default, skip_serializing_if = "Inheritance::is_empty")]
+    pub config: Inheritance,
     /// A warning about commits that the restored database may lack.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
@@ -124,7 +124,7 @@ mod tests {
             past: None,
             mesh: None,
             typed: None,
-            config: MeshConfig::default(),
+            config: Inheritance::default(),
             warning: None,
         };
         assert_eq!(journey.remaining_steps(), Role::Founder.steps());

@@ -27,6 +27,43 @@ pub struct RenderArgs {
     /// Networks from which the application connects, for example 10.0.1.0/24
     #[arg(long, value_delimiter = ',', value_name = "NETWORK,...")]
     pub clients: Vec<String>,
+    /// Also write the user-data of a witness to this file. Count it in --bootstrap-expect and --seeds
+    #[arg(long, value_name = "FILE")]
+    pub witness_file: Option<PathBuf>,
+    /// The witness's site
+    #[arg(long, value_name = "SITE", requires = "witness_file")]
+    pub witness_site: Option<String>,
+    /// Instead of printing the user-data, write that of each site's servers to a file, for example fra=user-data-fra.
+    /// It sets node.site, and network.profile = "wan"
+    #[arg(long, value_name = "SITE=FILE", value_parser = read_site_file)]
+    pub site_file: Vec<(String, PathBuf)>,
+    /// Any further setting or PostgreSQL parameter, for example writes.mode=home or shared_preload_libraries=pg_stat_statements
+    #[arg(long, value_name = "NAME=VALUE")]
+    pub set: Vec<String>,
+    #[command(flatten)]
+    pub machine: MachineArgs,
+    #[command(flatten)]
+    pub backups: RenderBackupArgs,
+}
+
+fn read_site_file(text: &str) -> Result<(String, PathBuf), String> {
+    let parts = text
+        .split_once('=')
+        .filter(|(site, file)| !site.is_empty() && !file.is_empty());
+    let (site, file) = parts.ok_or("write SITE=FILE, like fra=user-data-fra")?;
+    Ok((site.to_owned(), file.into()))
+}
+
+/// `cloud-init current`
+#[derive(Debug, Clone, Args)]
+pub struct CurrentArgs {
+    #[command(flatten)]
+    pub machine: MachineArgs,
+}
+
+/// The options that describe a machine instead of the mesh.
+#[derive(Debug, Clone, Default, Args)]
+pub struct MachineArgs {
     /// The HTTP or HTTPS URL of the pgaa-agent package; the machines install it and PostgreSQL
     #[arg(long, value_name = "URL", requires = "package_sha256")]
     pub package_url: Option<String>,
@@ -37,17 +74,16 @@ pub struct RenderArgs {
     /// systemd credential pgaa.token, and the backups' secrets as pgaa.backup-key and pgaa.backup-cipher
     #[arg(long, value_name = "FILE")]
     pub token_file: Option<PathBuf>,
-    /// Also write the user-data of a witness to this file. Count it in --bootstrap-expect and --seeds
-    #[arg(long, value_name = "FILE")]
-    pub witness_file: Option<PathBuf>,
-    /// Any further setting or PostgreSQL parameter, for example writes.mode=home or shared_preload_libraries=pg_stat_statements
-    #[arg(long, value_name = "NAME=VALUE")]
-    pub set: Vec<String>,
     /// Login users who may run `pgaa-agent status` without sudo
     #[arg(long, value_delimiter = ',', value_name = "USER,...")]
     pub status_users: Vec<String>,
-    #[command(flatten)]
-    pub backups: RenderBackupArgs,
+    /// A file with public SSH keys, one a line, for the image's default user
+    #[arg(long, value_name = "FILE")]
+    pub ssh_keys_file: Option<PathBuf>,
+    /// A device for the database, for example /dev/vdb. It is formatted unless it has a file system, and is mounted at
+    /// /var/lib/postgresql
+    #[arg(long, value_name = "DEVICE")]
+    pub data_volume: Option<String>,
 }
 
 /// The backups in `cloud-init render`.

@@ -1,26 +1,24 @@
 //! The part of the user-data that configures backups, and restores from them.
 
 use super::args::RenderArgs;
-use super::{secret_entry, text_entry};
+use super::read_text;
 use crate::cli::exit::{CommandFailure, Exit};
 use crate::cli::restore::parse_target;
 use crate::config::Settings;
+use crate::user_data::FileEntry;
 use anyhow::Context;
 use jiff::Timestamp;
 use pgaa_core::restore::Target;
 use std::path::Path;
 use toml_edit::{DocumentMut, Item, table, value};
 
-const CA_FILE: &str = "/etc/pgaa/backup-ca.crt";
-const CIPHER_FILE: &str = "/etc/pgaa/backup-cipher";
+pub(super) const CA_FILE: &str = "/etc/pgaa/backup-ca.crt";
+pub(super) const CIPHER_FILE: &str = "/etc/pgaa/backup-cipher";
 /// Where systemd puts the credential. Naming it makes the agent insist on encryption.
-const CIPHER_CREDENTIAL: &str = "/run/credentials/pgaa-agent.service/pgaa.backup-cipher";
+pub(super) const CIPHER_CREDENTIAL: &str = "/run/credentials/pgaa-agent.service/pgaa.backup-cipher";
 
 /// How long the token of `--restore auto` admits machines: ten years.
-const LIFETIME_H: i64 = 87_600;
-
-/// An item of `runcmd`, for an image without pgBackRest.
-pub(super) const INSTALL: &str = "  - \"command -v pgbackrest >/dev/null || { apt-get update; apt-get install --yes pgbackrest; }\"\n";
+pub(super) const LIFETIME_H: i64 = 87_600;
 
 /// Adds `[backup]` and `[restore]` to the configuration.
 pub(super) fn configure_backups(
@@ -50,7 +48,7 @@ pub(super) fn configure_backups(
         document["backup"]["ca_file"] = value(CA_FILE);
     }
     if arguments.backups.backup_cipher_file.is_some() {
-        let is_handed_over = arguments.token_file.is_some();
+        let is_handed_over = arguments.machine.token_file.is_some();
         document["backup"]["cipher_file"] = value(if is_handed_over {
             CIPHER_CREDENTIAL
         } else {
@@ -58,6 +56,12 @@ pub(super) fn configure_backups(
         });
     }
     configure_restore(document, arguments)
+}
+
+/// Is `--restore auto` given?
+pub(super) fn is_automatic(arguments: &RenderArgs) -> bool {
+    let restore = arguments.backups.restore.as_ref();
+    restore.is_some_and(|it| it.eq_ignore_ascii_case("auto"))
 }
 
 fn configure_restore(
@@ -68,7 +72,7 @@ fn configure_restore(
     let Some(text) = &given.restore else {
         return Ok(());
     };
-    let time = if text.eq_ignore_ascii_case("auto") {
+    let time = if is_automatic(arguments) {
         document["cluster"]["late_joins_h"] = value(LIFETIME_H);
         "auto".to_owned()
     } else {
@@ -95,10 +99,10 @@ fn configure_restore(
 pub(super) fn file_entries(
     arguments: &RenderArgs,
     settings: &Settings,
-) -> Result<String, CommandFailure> {
+) -> Result<Vec<FileEntry>, CommandFailure> {
     let given = &arguments.backups;
     let Some(config) = &given.backup_config else {
-        return Ok(String::new());
+        return Ok(Vec::new());
     };
     let wrong = |text: String| Err(CommandFailure::new(Exit::Configuration, text));
     let Some(repository) = &settings.backup.repository else {
@@ -108,7 +112,7 @@ pub(super) fn file_entries(
     if repository.has_key()
         && is_usual
         && given.backup_key_file.is_none()
-        && arguments.token_file.is_none()
+        && arguments.machine.token_file.is_none()
     {
         return wrong("the repository needs its secret key: add --backup-key-file".to_owned());
     } else if !is_usual && given.backup_key_file.is_some() {
@@ -117,17 +121,17 @@ pub(super) fn file_entries(
             config.display()
         ));
     }
-    let mut text = String::new();
+    let mut entries = Vec::new();
     for (name, file) in secret_files(arguments) {
         let secret = zeroize::Zeroizing::new(read_text(file)?);
-        if arguments.token_file.is_none() {
-            text += &secret_entry(arguments, name, &secret);
+        if arguments.machine.token_file.is_none() {
+            entries.push(FileEntry::secret(&format!("/etc/pgaa/{name}"), &secret));
         }
     }
     if let Some(file) = &given.backup_ca_file {
-        text += &text_entry(CA_FILE, "root:root", "0644", &read_text(file)?);
+        entries.push(FileEntry::public(CA_FILE, &read_text(file)?));
     }
-    Ok(text)
+    Ok(entries)
 }
 
 /// The name of each secret, and its file.
@@ -140,23 +144,4 @@ pub(super) fn secret_files(arguments: &RenderArgs) -> impl Iterator<Item = (&'st
     files
         .into_iter()
         .filter_map(|(name, file)| Some((name, file.as_deref()?)))
-}
-
-/// A text that YAML can hold as it is, without a byte order mark and with Unix line ends.
-fn read_text(file: &Path) -> Result<String, CommandFailure> {
-    let wrong =
-        |why: String| CommandFailure::new(Exit::Configuration, format!("{} {why}", file.display()));
-    let text =
-        std::fs::read_to_string(file).map_err(|error| wrong(format!("can't be read: {error}")))?;
-    let text = text
-        .trim_start_matches('\u{feff}')
-        .trim()
-        .replace("\r\n", "\n");
-    let is_odd = |c: char| {
-        c.is_control() && !matches!(c, '\n' | '\t') || matches!(c, '\u{2028}' | '\u{2029}')
-    };
-    if text.is_empty() || text.contains(is_odd) {
-        return Err(wrong("is empty, or is not plain text".to_owned()));
-    }
-    Ok(text)
 }

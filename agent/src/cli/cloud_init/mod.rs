@@ -1,121 +1,128 @@
-//! User-data for the machines of a new mesh, made from the template that we ship.
+//! User-data for the machines of a mesh, made from the templates that we ship.
 //!
-//! Works without an agent, a configuration and root: on the laptop of whoever makes the machines.
+//! `render` works without an agent, a configuration and root: on the laptop of whoever makes the machines.
 
 mod args;
 mod backups;
+mod current;
+mod machine;
 
-pub use args::RenderArgs;
+pub use args::{CurrentArgs, RenderArgs};
+pub use current::print_current;
 
 use super::exit::{CommandFailure, Exit};
 use super::terminal::print_text;
 use crate::config;
-use crate::control::READERS_GROUP;
 use crate::durable;
 use crate::postgres::instance::owner_password::Verifier;
 use crate::trust::JoinToken;
+use crate::user_data::FileEntry;
 use anyhow::Context;
 use args::RenderBackupArgs;
+use machine::Machine;
 use std::io::Write;
+use std::path::Path;
 use toml_edit::{Array, DocumentMut};
 
-/// The shipped templates, which `make boot-test` boots: for an image that has the package,
-const BAKED: &str = include_str!("../../../../cloud-init/user-data");
-
-/// for one that has not,
-const INSTALL: &str = include_str!("../../../../cloud-init/user-data-install");
-
-/// and for machines that are handed the token by themselves.
-const CREDENTIAL: &str = include_str!("../../../../cloud-init/user-data-credential");
-
-/// The placeholders for the package and its hash.
-const NO_PACKAGE: [&str; 2] = ["https://example.org/pgaa-agent.deb", "REPLACE-SHA256"];
-
-/// The placeholder for the join token.
-const NO_TOKEN: &str = "pgaa1.REPLACE-ID.REPLACE-SECRET";
-
-/// How far the configuration is indented in the template, below `content: |`.
-const INDENT: &str = "      ";
+const OWNER_PASSWORD_FILE: &str = "/etc/pgaa/owner-password";
 
 /// `cloud-init render`: the user-data on standard output, what is secret in it on standard error.
 pub fn render_user_data(arguments: &RenderArgs) -> Result<Exit, CommandFailure> {
-    let token = JoinToken::mint().context("a join token can't be generated")?;
-    let text = user_data(arguments, &token.reveal())?;
-    if let Some(file) = &arguments.witness_file {
-        let witness = of_witness(arguments, &token.reveal())?;
-        durable::write(file, witness.as_bytes(), 0o600)
-            .with_context(|| format!("{} can't be written", file.display()))?;
+    let token = JoinToken::mint()
+        .context("a join token can't be generated")?
+        .reveal();
+    let text = user_data(arguments, &token)?;
+    // No file is written unless all can be rendered.
+    let mut files = Vec::new();
+    for (site, file) in &arguments.site_file {
+        files.push((file, user_data(&in_site(arguments, site), &token)?));
     }
-    let holder = match &arguments.token_file {
+    if let Some(file) = &arguments.witness_file {
+        files.push((file, of_witness(arguments, &token)?));
+    }
+    files.extend(
+        arguments
+            .machine
+            .token_file
+            .iter()
+            .map(|it| (it, format!("{}\n", *token))),
+    );
+    for (file, text) in files {
+        write_secret(file, &text)?;
+    }
+    if arguments.site_file.is_empty() {
+        print_text(&text)?;
+    }
+    describe_secrets(arguments, &text)?;
+    Ok(Exit::Ok)
+}
+
+fn describe_secrets(arguments: &RenderArgs, user_data: &str) -> Result<(), CommandFailure> {
+    let token_file = arguments.machine.token_file.as_ref();
+    let holder = match token_file {
         None => "the join token in it is secret: whoever reads this user-data".to_owned(),
-        Some(file) => {
-            durable::write(file, format!("{}\n", *token.reveal()).as_bytes(), 0o600)
-                .with_context(|| format!("{} can't be written", file.display()))?;
-            let file = file.display();
-            format!(
-                "the join token is not in it; hand {file} to each machine as the credential pgaa.token: \
-                 whoever reads that"
-            )
-        }
+        Some(file) => format!(
+            "the join token is not in it; hand {} to each machine as the credential pgaa.token: whoever reads that",
+            file.display()
+        ),
     };
-    print_text(&text)?;
-    let (_, configuration, _) = split_template(&text).context("the template is damaged")?;
+    let (_, configuration, _) = machine::split_template(user_data)?;
     let validity = match config::check_text(&configuration)?.late_joins.as_secs() / 3600 {
         0 => "until all expected machines have".to_owned(),
         hours => format!("for {hours} hours (cluster.late_joins_h)"),
     };
-    let _ = writeln!(
-        std::io::stderr(),
-        "pgaa-agent: {holder} can join the mesh {validity}. Keep it out of logs \
-         and repositories; later machines get one of their own from `pgaa-agent token create`"
-    );
+    print_notice(&format!(
+        "{holder} can join the mesh {validity}. Keep it out of logs and repositories. Each run creates another token, \
+         so for a running mesh use `pgaa-agent cloud-init current`"
+    ));
     for (name, file) in backups::secret_files(arguments) {
         let file = file.display();
-        let _ = match arguments.token_file {
-            Some(_) => writeln!(
-                std::io::stderr(),
-                "pgaa-agent: hand {file} to each server as the credential pgaa.{name}"
-            ),
-            None => writeln!(
-                std::io::stderr(),
-                "pgaa-agent: the secret of {file} is in it too, and doesn't expire"
-            ),
-        };
+        print_notice(&match token_file {
+            Some(_) => format!("hand {file} to each server as the credential pgaa.{name}"),
+            None => format!("the secret of {file} is in it too, and doesn't expire"),
+        });
     }
-    Ok(Exit::Ok)
+    Ok(())
 }
 
-/// Derives a witness's configuration. A witness gets neither PostgreSQL, nor the owner's password, nor the backups'
-/// secrets.
-fn of_witness(arguments: &RenderArgs, token: &str) -> Result<String, CommandFailure> {
-    let arguments = RenderArgs {
-        owner_password_file: None,
-        backups: RenderBackupArgs::default(),
-        set: arguments
-            .set
-            .iter()
-            .filter(|it| !it.starts_with("backup."))
-            .cloned()
-            .collect(),
+/// The same arguments for a machine in a site. `--set` can still choose another profile.
+fn in_site(arguments: &RenderArgs, site: &str) -> RenderArgs {
+    let own = [
+        format!("node.site={site}"),
+        "network.profile=wan".to_owned(),
+    ];
+    RenderArgs {
+        set: [&own[..], &arguments.set].concat(),
         ..arguments.clone()
+    }
+}
+
+/// A witness gets neither PostgreSQL, nor the owner's password, nor the backups' secrets.
+fn of_witness(arguments: &RenderArgs, token: &str) -> Result<String, CommandFailure> {
+    let mut witness = match &arguments.witness_site {
+        Some(site) => in_site(arguments, site),
+        None if arguments.site_file.is_empty() => arguments.clone(),
+        None => {
+            return Err(refusal(
+                "with --site-file the witness needs --witness-site".to_owned(),
+            ));
+        }
     };
-    let text = user_data(&arguments, token)?;
-    let (cluster, node) = (
-        format!("{INDENT}[cluster]\n"),
-        format!("{INDENT}[node]\n{INDENT}role = \"witness\"\n\n"),
-    );
-    Ok(text
-        .replacen(&cluster, &format!("{node}{cluster}"), 1)
-        .replace("--install-recommends", "--no-install-recommends"))
+    // The founders agree on the strictest terms for the token, so the witness needs those of the servers.
+    if backups::is_automatic(arguments) {
+        witness
+            .set
+            .insert(0, format!("cluster.late_joins_h={}", backups::LIFETIME_H));
+    }
+    (witness.owner_password_file, witness.backups) = (None, RenderBackupArgs::default());
+    witness.set.retain(|it| !it.starts_with("backup."));
+    witness.set.push("node.role=witness".to_owned());
+    user_data(&witness, token)
 }
 
 fn user_data(arguments: &RenderArgs, token: &str) -> Result<String, CommandFailure> {
-    let template = match (&arguments.package_url, &arguments.token_file) {
-        (Some(_), _) => INSTALL,
-        (None, Some(_)) => CREDENTIAL,
-        (None, None) => BAKED,
-    };
-    let (before, sample, after) = split_template(template).context("the template is damaged")?;
+    let machine = Machine::default().with(&arguments.machine)?;
+    let sample = machine.sample_configuration()?;
     let mut document: DocumentMut = sample.parse().context("the template is damaged")?;
     document["cluster"]["name"] = toml_edit::value(&arguments.name);
     document["cluster"]["bootstrap_expect"] =
@@ -133,125 +140,53 @@ fn user_data(arguments: &RenderArgs, token: &str) -> Result<String, CommandFailu
     }
     backups::configure_backups(&mut document, arguments)?;
     for assignment in &arguments.set {
-        config::mesh::assign_in_file(&mut document, assignment)
-            .map_err(|why| CommandFailure::new(Exit::Configuration, why))?;
+        config::mesh::assign_in_file(&mut document, assignment).map_err(refusal)?;
     }
-    let configuration = format!("{}\n\n", document.to_string().trim_end());
-    let settings = config::check_text(&configuration)?;
-    let entries = password_entry(arguments)? + &backups::file_entries(arguments, &settings)?;
-    // Placeholders are replaced only in the template, not in what the user has given.
-    let after = match (&arguments.package_url, &arguments.package_sha256) {
-        (Some(url), Some(sha256)) if arguments.token_file.is_some() => {
-            with_package(&without_token(after), url, sha256)?
-        }
-        (Some(url), Some(sha256)) => with_package(after, url, sha256)?,
-        (Some(_) | None, Some(_) | None) => after.to_owned(),
-    };
-    let install = settings.backup.repository.map_or("", |_| backups::INSTALL);
-    let (configuration, after) = (indent_lines(&configuration), after.replace(NO_TOKEN, token));
-    let users = status_users(&arguments.status_users)?;
-    Ok(format!(
-        "{before}{configuration}{entries}{after}{install}{users}"
-    ))
-}
-
-/// Items of `runcmd`, which come after the package has created the group.
-fn status_users(users: &[String]) -> Result<String, CommandFailure> {
-    let fits = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
-    let item = |user: &String| {
-        if !user.is_empty() && !user.starts_with('-') && user.chars().all(fits) {
-            Ok(format!(
-                "  - [usermod, --append, --groups, {READERS_GROUP}, \"{user}\"]\n"
-            ))
-        } else {
-            Err(CommandFailure::new(
-                Exit::Configuration,
-                format!("--status-users: {user:?} is not a valid user name"),
-            ))
-        }
-    };
-    users.iter().map(item).collect()
-}
-
-fn indent_lines(text: &str) -> String {
-    let lines = text.lines().map(|line| match line {
-        "" => "\n".to_owned(),
-        line => format!("{INDENT}{line}\n"),
-    });
-    lines.collect()
-}
-
-fn without_token(template: &str) -> String {
-    let paragraphs = template.split_inclusive("\n\n");
-    paragraphs.filter(|it| !it.contains(NO_TOKEN)).collect()
-}
-
-/// The entry of `write_files` with the owner's verifier, or nothing.
-fn password_entry(arguments: &RenderArgs) -> Result<String, CommandFailure> {
-    let Some(file) = &arguments.owner_password_file else {
-        return Ok(String::new());
-    };
-    let verifier = Verifier::read(file)
-        .map_err(|error| CommandFailure::new(Exit::Configuration, error.to_string()))?;
-    Ok(secret_entry(arguments, "owner-password", verifier.reveal()))
-}
-
-fn secret_entry(arguments: &RenderArgs, name: &str, secret: &str) -> String {
-    // Before the package is installed there is no such group. The package then gives the file to it.
-    let owner = match arguments.package_url {
-        Some(_) => "root:root",
-        None => "root:postgres",
-    };
-    text_entry(&format!("/etc/pgaa/{name}"), owner, "0640", secret)
-}
-
-fn text_entry(path: &str, owner: &str, mode: &str, text: &str) -> String {
-    let content = indent_lines(text);
-    format!(
-        "  - path: {path}\n    owner: {owner}\n    permissions: \"{mode}\"\n    content: |\n{content}\n"
-    )
-}
-
-/// Fills in where the package is. Both stand in quotes in YAML, and neither has any.
-fn with_package(text: &str, url: &str, sha256: &str) -> Result<String, CommandFailure> {
-    let wrong = |text: String| Err(CommandFailure::new(Exit::Configuration, text));
-    let remote = url.starts_with("https://") || url.starts_with("http://");
-    let plain = |c: char| c.is_ascii_graphic() && !matches!(c, '"' | '\\');
-    if !remote || !url.chars().all(plain) {
-        return wrong(format!("{url:?} is not an http:// or https:// URL"));
+    let configuration = document.to_string();
+    let mut files = backups::file_entries(arguments, &config::check_text(&configuration)?)?;
+    if let Some(file) = &arguments.owner_password_file {
+        let verifier = Verifier::read(file).map_err(|error| refusal(error.to_string()))?;
+        files.push(FileEntry::secret(OWNER_PASSWORD_FILE, verifier.reveal()));
     }
-    if sha256.len() != 64 || !sha256.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-        return wrong(format!(
-            "{sha256:?} is not a SHA-256 checksum: sha256sum prints 64 hex digits"
-        ));
-    }
-    let [no_url, no_sha256] = NO_PACKAGE;
-    Ok(text.replace(no_url, url).replace(no_sha256, sha256))
+    machine.user_data(&configuration, &files, token)
 }
 
-/// The template around its configuration, and the configuration without its indentation.
-fn split_template(template: &str) -> Option<(&str, String, &str)> {
-    let start = template.find("content: |\n")? + "content: |\n".len();
-    let (before, rest) = template.split_at(start);
-    let belongs = |line: &&str| line.starts_with(INDENT) || line.trim().is_empty();
-    let length = rest
-        .split_inclusive('\n')
-        .take_while(belongs)
-        .map(str::len)
-        .sum();
-    let (inside, after) = rest.split_at(length);
-    let lines = inside
-        .lines()
-        .map(|line| line.strip_prefix(INDENT).unwrap_or(""));
-    Some((
-        before,
-        lines.map(|line| format!("{line}\n")).collect(),
-        after,
-    ))
+fn refusal(text: String) -> CommandFailure {
+    CommandFailure::new(Exit::Configuration, text)
+}
+
+fn print_notice(text: &str) {
+    let _ = writeln!(std::io::stderr(), "pgaa-agent: {text}");
+}
+
+fn write_secret(file: &Path, text: &str) -> anyhow::Result<()> {
+    durable::write(file, text.as_bytes(), 0o600)
+        .with_context(|| format!("{} can't be written", file.display()))
+}
+
+/// A text that YAML can hold as it is, without a byte order mark and with Unix line ends.
+fn read_text(file: &Path) -> Result<String, CommandFailure> {
+    let wrong =
+        |why: String| CommandFailure::new(Exit::Configuration, format!("{} {why}", file.display()));
+    let text =
+        std::fs::read_to_string(file).map_err(|error| wrong(format!("can't be read: {error}")))?;
+    let text = text
+        .trim_start_matches('\u{feff}')
+        .trim()
+        .replace("\r\n", "\n");
+    let is_odd = |c: char| {
+        c.is_control() && !matches!(c, '\n' | '\t') || matches!(c, '\u{2028}' | '\u{2029}')
+    };
+    if text.is_empty() || text.contains(is_odd) {
+        return Err(wrong("is empty, or is not plain text".to_owned()));
+    }
+    Ok(text)
 }
 
 #[cfg(test)]
 mod tests {
+    use super::args::MachineArgs;
+    use super::machine::{INSTALL_PGBACKREST, split_template};
     use super::*;
 
     fn arguments() -> RenderArgs {
@@ -263,12 +198,11 @@ mod tests {
             owner: Some("reader".to_owned()),
             owner_password_file: None,
             clients: vec!["10.0.1.0/24".to_owned()],
-            package_url: None,
-            package_sha256: None,
-            token_file: None,
             witness_file: None,
+            witness_site: None,
+            site_file: Vec::new(),
             set: Vec::new(),
-            status_users: Vec::new(),
+            machine: MachineArgs::default(),
             backups: RenderBackupArgs::default(),
         }
     }
@@ -300,8 +234,11 @@ mod tests {
     fn machines_can_install_the_package_or_be_handed_the_token() {
         let sha256 = "5e".repeat(32);
         let install = RenderArgs {
-            package_url: Some("https://books.example.org/p.deb".to_owned()),
-            package_sha256: Some(sha256.clone()),
+            machine: MachineArgs {
+                package_url: Some("https://books.example.org/p.deb".to_owned()),
+                package_sha256: Some(sha256.clone()),
+                ..MachineArgs::default()
+            },
             ..arguments()
         };
         let text = user_data(&install, "pgaa1.1.2").unwrap();
@@ -318,7 +255,10 @@ mod tests {
             "{text}"
         );
         let handed = RenderArgs {
-            token_file: Some("token".into()),
+            machine: MachineArgs {
+                token_file: Some("token".into()),
+                ..MachineArgs::default()
+            },
             ..arguments()
         };
         let text = user_data(&handed, "pgaa1.1.2").unwrap();
@@ -355,7 +295,7 @@ mod tests {
             (settings.restore.target, settings.restore.is_drill),
             (Some(at), true)
         );
-        assert!(settings.backup.cipher_required && text.ends_with(backups::INSTALL));
+        assert!(settings.backup.cipher_required && text.ends_with(INSTALL_PGBACKREST));
         assert!(
             text.contains("|\n      the key\n") && text.contains("|\n      the: phrase #\n"),
             "{text}"
@@ -363,9 +303,9 @@ mod tests {
         let witness = of_witness(&arguments, "pgaa1.1.2").unwrap();
         assert!(!witness.contains("backup"), "{witness}");
 
-        arguments.token_file = Some("token".into());
-        arguments.package_url = Some("https://books.example.org/p.deb".to_owned());
-        arguments.package_sha256 = Some("5e".repeat(32));
+        arguments.machine.token_file = Some("token".into());
+        arguments.machine.package_url = Some("https://books.example.org/p.deb".to_owned());
+        arguments.machine.package_sha256 = Some("5e".repeat(32));
         let text = user_data(&arguments, "pgaa1.1.2").unwrap();
         assert!(
             !["the key", "phrase #", "pgaa1.1.2"]
@@ -378,9 +318,37 @@ mod tests {
             "{text}"
         );
 
-        (arguments.token_file, arguments.backups.backup_key_file) = (None, None);
+        (
+            arguments.machine.token_file,
+            arguments.backups.backup_key_file,
+        ) = (None, None);
         let refused = user_data(&arguments, "pgaa1.1.2").unwrap_err();
         assert!(refused.text.contains("--backup-key-file"), "{refused}");
+    }
+
+    #[test]
+    fn ssh_keys_and_a_volume_are_added_and_kept_for_later() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let mut arguments = arguments();
+        arguments.machine.ssh_keys_file = Some(file.path().into());
+        arguments.machine.data_volume = Some("/dev/vdb".to_owned());
+        std::fs::write(&file, "# mine\r\nssh-ed25519 AAAAC3 a: \"b\"\r\n").unwrap();
+        let text = user_data(&arguments, "pgaa1.1.2").unwrap();
+        for part in [
+            r#"ssh_authorized_keys: ["ssh-ed25519 AAAAC3 a: \"b\""]"#,
+            r#"["/dev/vdb", /var/lib/postgresql"#,
+            r#""data_volume":"/dev/vdb""#,
+        ] {
+            assert!(text.contains(part), "{part} is not in {text}");
+        }
+        assert!(
+            !of_witness(&arguments, "pgaa1.1.2")
+                .unwrap()
+                .contains("mounts:")
+        );
+        std::fs::write(&file, "-----BEGIN OPENSSH PRIVATE KEY-----\nAAAAb3\n").unwrap();
+        let refused = user_data(&arguments, "pgaa1.1.2").unwrap_err();
+        assert!(refused.text.contains("public keys"), "{refused}");
     }
 
     #[test]
@@ -407,13 +375,19 @@ mod tests {
                 ..arguments()
             },
             RenderArgs {
-                package_url: Some("https://x/\", \"".to_owned()),
-                package_sha256: Some("5e".repeat(32)),
+                machine: MachineArgs {
+                    package_url: Some("https://x/\", \"".to_owned()),
+                    package_sha256: Some("5e".repeat(32)),
+                    ..MachineArgs::default()
+                },
                 ..arguments()
             },
             RenderArgs {
-                package_url: Some("https://x/p.deb".to_owned()),
-                package_sha256: Some("5e".repeat(31)),
+                machine: MachineArgs {
+                    package_url: Some("https://x/p.deb".to_owned()),
+                    package_sha256: Some("5e".repeat(31)),
+                    ..MachineArgs::default()
+                },
                 ..arguments()
             },
         ];

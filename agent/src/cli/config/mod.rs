@@ -80,7 +80,10 @@ pub fn run_config(global: &Global, command: ConfigCommand) -> Result<Exit, Comma
 }
 
 /// Asks the agent; its refusal is a failure.
-async fn call_agent(global: &Global, act: ConfigAct) -> Result<ActOutcome, CommandFailure> {
+pub(super) async fn call_agent(
+    global: &Global,
+    act: ConfigAct,
+) -> Result<ActOutcome, CommandFailure> {
     let outcome = connect_to_agent(global)
         .await?
         .act(Act::Config(act))

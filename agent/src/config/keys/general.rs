@@ -86,6 +86,16 @@ pub(super) const KEYS: &[ConfigKey] = &[
          same on all nodes.",
     ),
     define_key(
+        "cluster.wanted_nodes",
+        KeyKind::Integer { min: 0, max: 64 },
+        Default::Unset(
+            "bootstrap_expect if machines are replaced or restored automatically, else 0",
+        ),
+        "3",
+        "`status` warns if the mesh has fewer members, counting witnesses. If you set it and `replace_after_s`, a silent \
+         member is also removed while this many others are ready.",
+    ),
+    define_key(
         "cluster.founding_wait_s",
         KeyKind::Integer {
             min: 0,

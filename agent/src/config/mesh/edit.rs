@@ -100,9 +100,12 @@ pub fn parse_assignment(assignment: &str) -> Result<Edit, String> {
 pub fn assign_in_file(file: &mut DocumentMut, assignment: &str) -> Result<(), String> {
     let (typed, text) = split_assignment(assignment)?;
     let name = full_name(typed)?;
-    let value: toml_edit::Value = to_toml(&value_of(&name, text)?)
-        .parse()
-        .map_err(|error| format!("{name}: {error}"))?;
+    set_in_file(file, &name, &to_toml(&value_of(&name, text)?))
+}
+
+/// Writes a setting, by its full name and with its value in TOML, into a node's configuration file.
+pub fn set_in_file(file: &mut DocumentMut, name: &str, value: &str) -> Result<(), String> {
+    let value: toml_edit::Value = value.parse().map_err(|error| format!("{name}: {error}"))?;
     let (section, leaf) = name.split_once('.').unwrap_or_default();
     file.entry(section).or_insert_with(toml_edit::table)[leaf] = toml_edit::value(value);
     Ok(())

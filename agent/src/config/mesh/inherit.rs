@@ -2,7 +2,9 @@
 
 use super::public_value;
 use crate::config::Loaded;
-use pgaa_core::cluster::mesh_config::MeshConfig;
+use data_encoding::HEXLOWER;
+use pgaa_core::cluster::mesh_config::{Inheritance, MeshConfig};
+use ring::digest::{SHA256, digest};
 
 /// The new machines have found the backup by their own values of these.
 const REPOSITORY_KEYS: [&str; 9] = [
@@ -17,33 +19,82 @@ const REPOSITORY_KEYS: [&str; 9] = [
     "backup.uri_style",
 ];
 
-/// The settings that the database stores for a restore.
+/// Eight hexadecimal digits.
+fn short_digest(text: &str) -> String {
+    let mut digits = HEXLOWER.encode(digest(&SHA256, text.as_bytes()).as_ref());
+    digits.truncate(8);
+    digits
+}
+
+/// The mesh's settings that a new machine needs before it can read the backups.
+fn repository_names(mesh: &MeshConfig) -> impl Iterator<Item = &String> {
+    let is_needed =
+        |name: &&String| REPOSITORY_KEYS.contains(&name.as_str()) || mesh.files.contains_key(*name);
+    mesh.names().filter(is_needed)
+}
+
+/// Changes whenever `config set` changes the repository or its secrets. It reveals no secret.
 #[must_use]
-pub fn for_restore(mesh: &MeshConfig) -> MeshConfig {
-    let mut values = mesh.values.clone();
+pub fn repository_digest(mesh: &MeshConfig) -> String {
+    let lines = repository_names(mesh)
+        .map(|name| format!("{name}={}\n", mesh.display_value(name).unwrap_or_default()));
+    short_digest(&lines.collect::<String>())
+}
+
+/// Has `config set` given the repository other settings than this node's files have?
+#[must_use]
+pub fn overrides_repository(node: &Loaded) -> bool {
+    repository_names(&node.mesh)
+        .any(|name| node.mesh.display_value(name) != node.files.stated(name))
+}
+
+/// The settings that the database stores for a restore, in place of `earlier`.
+#[must_use]
+pub fn for_restore(node: &Loaded, earlier: Inheritance) -> Inheritance {
+    let (mut values, mut former) = (node.mesh.values.clone(), earlier.former);
     values.retain(|name, _| !REPOSITORY_KEYS.contains(&name.as_str()));
-    MeshConfig {
-        version: mesh.version,
+    for (name, value) in &values {
+        let known = [Some(value.clone()), node.files.stated(name)]
+            .into_iter()
+            .flatten();
+        former
+            .entry(name.clone())
+            .or_default()
+            .extend(known.map(|it| short_digest(&it)));
+    }
+    let config = MeshConfig {
+        version: node.mesh.version,
         values,
         files: [].into(),
+    };
+    Inheritance {
+        config,
+        former,
+        sealed_root: None,
     }
 }
 
-/// The settings of a mesh that this machine founds from a backup, and a sentence for each one that changes.
+/// The settings of a mesh that this machine founds from a backup, and a sentence for each one that changes. A value in the
+/// machine's files wins, unless the mesh has had it and has replaced it since.
 #[must_use]
-pub fn inherit_settings(stored: &MeshConfig, machine: &Loaded) -> (MeshConfig, Vec<String>) {
-    let (mut config, mut changes) = (stored.clone(), Vec::new());
+pub fn inherit_settings(stored: &Inheritance, machine: &Loaded) -> (MeshConfig, Vec<String>) {
+    let (mut config, mut changes) = (stored.config.clone(), Vec::new());
     config.values.retain(|name, old| {
         let Some(new) = machine.files.stated(name) else {
             return true;
         };
-        if new != *old {
+        let is_former = stored
+            .former
+            .get(name)
+            .is_some_and(|it| it.contains(&short_digest(&new)));
+        if new != *old && !is_former {
             let [old, new] = [old.clone(), new].map(|it| public_value(name, it));
             changes.push(format!(
                 "{name} is {new} instead of {old}, as the new configuration states"
             ));
+            return false;
         }
-        false
+        new != *old
     });
     changes.extend(drop_invalid(&mut config, machine));
     changes.extend(limit_copies(&mut config, machine));

@@ -10,9 +10,9 @@ mod stored;
 pub use difference::{describe_difference, public_difference, public_value};
 pub use edit::{
     Edit, apply_edits, assign_in_file, editable_document, edits_of_document, parse_assignment,
-    parse_name,
+    parse_name, set_in_file,
 };
-pub use inherit::{for_restore, inherit_settings};
+pub use inherit::{for_restore, inherit_settings, overrides_repository, repository_digest};
 pub use stored::{DIRECTORY, read_applied, store_applied, store_files};
 
 use super::fragment::{Fragment, SettingValue, parameter_name};

@@ -18,7 +18,9 @@ use crate::trust::TokenId;
 use crate::trust::tokens::{TokenListing, TokenRefused};
 use anyhow::{Context, bail};
 use pgaa_core::cluster::lifecycle::{Lifecycle, Stage};
+use pgaa_core::cluster::reachability::Reach;
 use pgaa_core::cluster::record::{EdgeState, NodeRecord};
+use pgaa_core::cluster::roster::Roster;
 use pgaa_core::cluster::state::NodeState;
 use pgaa_core::conflicts::report::{ConflictQuery, ConflictReport};
 use pgaa_core::founding::Released;
@@ -39,7 +41,7 @@ const TOKEN_TTL: Duration = Duration::from_secs(24 * 3600);
 
 /// The allowed lifetimes of a join token.
 const TTL_RANGE: RangeInclusive<Duration> =
-    Duration::from_secs(60)..=Duration::from_secs(365 * 24 * 3600);
+    Duration::from_secs(60)..=Duration::from_secs(3650 * 24 * 3600);
 
 /// How long a command waits for an agent that has just started. Some commands repair a server that hangs.
 const FIRST_OBSERVATION_MAX: Duration = Duration::from_secs(8);
@@ -100,7 +102,10 @@ fn uses_member_identity(act: &Act) -> bool {
         | Act::Purge { .. }
         | Act::Rejoin { .. } => true,
         Act::Incident(act) => !matches!(act, crate::control::IncidentAct::Show(_)),
-        Act::Config(act) => matches!(act, ConfigAct::Change { .. } | ConfigAct::Restart(_)),
+        Act::Config(act) => matches!(
+            act,
+            ConfigAct::Change { .. } | ConfigAct::Restart(_) | ConfigAct::UserDataToken
+        ),
         Act::BackupOwner { move_to } => move_to.is_some(),
         Act::TokenList
         | Act::BackupList
@@ -130,7 +135,7 @@ fn needs_no_server(act: &Act) -> bool {
             | Act::PromiseShow
             | Act::PromiseRelease { .. }
             | Act::Doctor
-    ) || matches!(act, Act::Config(act) if !matches!(act, ConfigAct::ForceRestart | ConfigAct::AllowWithoutModule))
+    ) || matches!(act, Act::Config(act) if !matches!(act, ConfigAct::ForceRestart | ConfigAct::AllowWithoutModule | ConfigAct::Balancer { .. }))
 }
 
 fn ensure_server(node: &AgentState) -> anyhow::Result<()> {
@@ -179,7 +184,10 @@ async fn perform_act(node: &Arc<DaemonContext>, act: Act) -> anyhow::Result<ActO
                 .cluster
                 .roster()
                 .context("this node is in no cluster")?;
-            let target = membership::find_member(&roster, &wanted)?;
+            let target = match silent_namesake(node, &roster, &wanted).filter(|_| !compromised) {
+                Some(silent) => silent,
+                None => membership::find_member(&roster, &wanted)?,
+            };
             let how = Removal { force, compromised };
             let removed = membership::remove_member(&node.for_cluster, target, how).await;
             removed.map(ActOutcome::done)
@@ -221,13 +229,21 @@ async fn perform_act(node: &Arc<DaemonContext>, act: Act) -> anyhow::Result<ActO
     }
 }
 
+/// The only member with this name that doesn't answer. A dead node's successor often has its name.
+fn silent_namesake(node: &AgentState, roster: &Roster, name: &str) -> Option<NodeId> {
+    let reach = node.cluster.reach(node.clocks.mono()).into_iter();
+    let mut silent = reach.filter(|(it, reach)| *reach != Reach::Up && roster.name_of(*it) == name);
+    let (member, reach) = silent.next()?;
+    (reach == Reach::Down && silent.next().is_none()).then_some(member)
+}
+
 fn token_create(
     node: &DaemonContext,
     ttl: Duration,
     machines: Option<u32>,
 ) -> anyhow::Result<ActOutcome> {
     if !TTL_RANGE.contains(&ttl) {
-        bail!("a token can be valid for one minute (1m) to 365 days (365d)");
+        bail!("a token can be valid for one minute (1m) to ten years (3650d)");
     }
     if node.cluster.roster().is_none() {
         bail!("this node is in no cluster yet; its token is the one in its configuration");

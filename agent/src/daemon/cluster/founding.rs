@@ -34,7 +34,7 @@ const TICK_OF_A_MEMBER: Duration = Duration::from_secs(5);
 /// The interval at which changeable seeds are resolved,
 const RESOLVE_PERIOD: Duration = Duration::from_secs(5);
 
-/// The and the same interval for a member.
+/// and the same interval for a member.
 const RESOLVE_PERIOD_OF_A_MEMBER: Duration = Duration::from_secs(60);
 
 /// The interval between two attempts to enrol.
@@ -257,7 +257,10 @@ fn found_cluster(node: &ClusterContext, decree: Decree) -> anyhow::Result<()> {
     let authority = match Authority::load(directory)? {
         Some(authority) => authority,
         None => {
-            let authority = Authority::create(decree.cluster, now.wall)?;
+            let authority = match restored_authority(node)? {
+                Some(authority) => authority,
+                None => super::keys::create_authority(node, decree.cluster)?,
+            };
             authority.store(directory)?;
             authority
         }
@@ -298,6 +301,18 @@ fn found_cluster(node: &ClusterContext, decree: Decree) -> anyhow::Result<()> {
     node.record_event(EventKind::Founded, text);
     node.formation.notify_enrolled();
     Ok(())
+}
+
+/// A CA below the root of the mesh that this one is restored from.
+fn restored_authority(node: &AgentState) -> anyhow::Result<Option<Authority>> {
+    let sealed = RestoreRecord::read(&node.settings.paths.state_dir)?.and_then(|it| it.sealed_root);
+    let Some((sealed, passphrase)) = sealed.zip(crate::backup::passphrase(&node.settings)) else {
+        return Ok(None);
+    };
+    let authority = Authority::below_sealed_root(&sealed, &passphrase, node.clocks.wall());
+    Ok(authority
+        .inspect_err(|error| warn!("applications need a new root certificate, because the backup's can't be used: {error}"))
+        .ok())
 }
 
 /// The machines that may join with the token of the token file: the founding members, machines that take the place of

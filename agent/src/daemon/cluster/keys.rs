@@ -15,7 +15,7 @@ use log::{debug, warn};
 use pgaa_core::cluster::reachability::Reach;
 use pgaa_core::cluster::roster::Roster;
 use pgaa_core::cluster::state::NodeState;
-use pgaa_core::ids::{KeyPrint, NodeId};
+use pgaa_core::ids::{ClusterId, KeyPrint, NodeId};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -96,6 +96,15 @@ async fn take_decided(node: &Arc<ClusterContext>) -> anyhow::Result<()> {
         end_old_sessions(&node.agent).await?
     }
     KeySet::discard(state_dir, ca).context("the kept keys can't be removed")
+}
+
+/// A CA with a new root. Encrypted backups keep that root, so it must be another key than the one that members trust.
+pub fn create_authority(node: &AgentState, cluster: ClusterId) -> anyhow::Result<Authority> {
+    let now = node.clocks.wall();
+    Ok(match crate::backup::passphrase(&node.settings) {
+        Some(_) => Authority::create_below_root(cluster, now)?,
+        None => Authority::create(cluster, now)?,
+    })
 }
 
 /// The names and addresses by which applications reach this node.

@@ -1,12 +1,15 @@
-//! Restores the backup that `[restore]` names, on the one new machine that is to found the mesh.
+//! Restores the backup that `[restore]` names, or runs a container's init scripts, on the one new machine that is to found the mesh.
 //!
 //! The founding protocol picks that machine, and forms no cluster without its database. A member never restores.
 
 use crate::config::Repository;
+use crate::container::init_scripts;
+use crate::daemon::local::server_conf::run_blocking;
 use crate::daemon::state::context::ClusterContext;
 use crate::daemon::state::formation::RestoreProgress;
 use crate::events::EventKind;
-use crate::restore::found::{MeshRestore, MeshRestoreRequest, load_unfinished};
+use crate::postgres::instance::server;
+use crate::restore::found::{MeshRestore, MeshRestoreRequest, RestoreRecord, load_unfinished};
 use crate::restore::{RestoreSource, program_of};
 use crate::words;
 use anyhow::{bail, ensure};
@@ -56,6 +59,12 @@ async fn attempt_restore(node: &ClusterContext) -> anyhow::Result<()> {
         node.formation
             .set_restore(Some(RestoreProgress::Running(text.to_owned())));
     };
+    let has_scripts =
+        settings.restore.target.is_none() && !init_scripts::list_scripts(settings).is_empty();
+    while has_scripts && node.cluster.with_roster(|_| ()).is_none() {
+        run_scripts_if_due(node).await?;
+        tokio::time::sleep(PERIOD).await;
+    }
     let is_member = node.cluster.with_roster(|_| ()).is_some();
     let restore = match MeshRestore::interrupted(settings)?.filter(|_| !is_member) {
         Some(restore) => Some(restore),
@@ -72,6 +81,29 @@ async fn attempt_restore(node: &ClusterContext) -> anyhow::Result<()> {
         format!("this node founds the mesh with {summary}"),
     );
     Ok(())
+}
+
+/// Runs the init scripts if this node is to found the mesh. Its database then counts like a restored one.
+async fn run_scripts_if_due(node: &ClusterContext) -> anyhow::Result<()> {
+    let settings = &node.settings;
+    let is_candidate = node.formation.founding().has_to_restore();
+    if !is_candidate
+        || init_scripts::list_scripts(settings).is_empty()
+        || init_scripts::are_unfinished(settings)
+        || RestoreRecord::read(&settings.paths.state_dir)?.is_some()
+    {
+        return Ok(());
+    }
+    let system_identifier = Some(node.server.summary().system_identifier);
+    run_blocking(node, move |settings| {
+        init_scripts::run_scripts(settings, || {
+            Ok(RestoreRecord::update(&settings.paths.state_dir, |it| {
+                it.system_identifier = system_identifier
+            })?)
+        })?;
+        anyhow::Ok(server::restart(settings).map(drop)?)
+    })
+    .await
 }
 
 /// Restores a copy beside the empty database. `None` if this node is not to found the mesh.
@@ -107,7 +139,9 @@ async fn await_source(
 ) -> anyhow::Result<Option<RestoreSource>> {
     let (wanted, formation) = (&node.settings.restore, &node.formation);
     // Before a machine votes for an empty mesh, it reads the repository itself.
-    let mut may_be_empty = wanted.allows_empty();
+    let has_restored = RestoreRecord::read(&node.settings.paths.state_dir)?.is_some();
+    let mut may_be_empty = wanted.allows_empty() && !has_restored;
+    let has_scripts = !init_scripts::list_scripts(&node.settings).is_empty();
     while wanted.target.is_some() && node.cluster.with_roster(|_| ()).is_none() {
         if !may_be_empty && !formation.founding().has_to_restore() {
             formation.set_restore(None);
@@ -117,7 +151,7 @@ async fn await_source(
         let decision = read_repository(node, silence).await;
         formation
             .founding()
-            .set_restores(!matches!(decision, Ok(FirstBoot::StartEmpty)));
+            .set_restores(has_scripts || !matches!(decision, Ok(FirstBoot::StartEmpty)));
         match decision? {
             FirstBoot::Restore { target, mesh } if formation.founding().has_to_restore() => {
                 return Ok(Some(RestoreSource {
@@ -130,7 +164,10 @@ async fn await_source(
                 may_be_empty = false;
                 continue;
             }
-            FirstBoot::StartEmpty => formation.set_restore(None),
+            FirstBoot::StartEmpty => {
+                formation.set_restore(None);
+                run_scripts_if_due(node).await?;
+            }
             FirstBoot::Superseded(place) => bail!(
                 "the mesh has moved its backups to {place}, so this repository lacks its later commits. Correct [backup]; or to \
                  restore this older state, set restore.target_time = \"latest\""

@@ -1,6 +1,7 @@
 //! Puts a configuration into force: parameters and access rules in place, everything else by a restart of the agent.
 
 use super::call_member;
+use crate::backup;
 use crate::config::{self, Loaded, MachineFacts, mesh};
 use crate::daemon::local::server_conf::{run_blocking, write_file};
 use crate::daemon::state::agent::AgentState;
@@ -14,8 +15,8 @@ use crate::postgres::instance::server::Server;
 use crate::postgres::refresh_access;
 use log::debug;
 use pgaa_core::cluster::lifecycle::Stage;
-use pgaa_core::cluster::mesh_config::MeshConfig;
-use pgaa_core::ids::DataEpoch;
+use pgaa_core::cluster::mesh_config::{Inheritance, MeshConfig};
+use pgaa_core::ids::{DataEpoch, KeyPrint};
 use pgaa_core::time::Mono;
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,8 +33,8 @@ const TURN_POLL: Duration = Duration::from_millis(200);
 #[derive(Default)]
 pub(super) struct Follower {
     tried_at: Option<Mono>,
-    /// The settings that the database stores for its backups.
-    stored: Option<(DataEpoch, u64)>,
+    /// The settings and the CA for which the database has its [`Inheritance`].
+    stored: Option<(DataEpoch, u64, Option<KeyPrint>)>,
 }
 
 impl Follower {
@@ -70,24 +71,53 @@ impl Follower {
         (is_open && node.config.watch_next().borrow().is_none()).then_some(wanted)
     }
 
-    async fn store_in_database(&mut self, node: &AgentState) -> anyhow::Result<()> {
+    async fn store_in_database(&mut self, node: &ConfigContext) -> anyhow::Result<()> {
         let loaded = node.config.loaded();
-        let is_due = !loaded.mesh.is_initial()
-            && !node.settings.policy.is_witness
-            && *node.server.migrated();
+        let is_due = !node.settings.policy.is_witness
+            && *node.server.migrated()
+            && node.for_cluster.trust.holds_authority();
         let epoch = node
             .server
             .summary()
             .epoch
             .filter(|_| is_due && node.cluster.lifecycle().stage == Stage::Ready);
-        let wanted = epoch.map(|epoch| (epoch, loaded.mesh.version));
+        let wanted = epoch.map(|epoch| (epoch, loaded.mesh.version, node.credentials.authority()));
         if wanted.is_some() && wanted != self.stored {
-            let json = serde_json::to_string(&mesh::for_restore(&loaded.mesh))?;
-            node.postgres.instance.store_mesh_config(&json).await?;
+            let instance = &node.postgres.instance;
+            let earlier = instance.stored_mesh_config().await?;
+            let parsed = earlier
+                .as_deref()
+                .and_then(|it| serde_json::from_str(it).ok());
+            let inheritance = Inheritance {
+                sealed_root: seal_root(node).await?,
+                ..mesh::for_restore(&loaded, parsed.unwrap_or_default())
+            };
+            if earlier.is_some() || !inheritance.is_empty() {
+                instance
+                    .store_mesh_config(&serde_json::to_string(&inheritance)?)
+                    .await?;
+            }
         }
         self.stored = wanted;
         Ok(())
     }
+}
+
+/// The root certificate for a restored mesh, if the backups are encrypted.
+async fn seal_root(node: &ConfigContext) -> anyhow::Result<Option<String>> {
+    let root = node
+        .for_cluster
+        .trust
+        .with_authority(|it| it.separate_root(node.clocks.wall()));
+    let Some(root) = root.transpose()?.flatten() else {
+        return Ok(None);
+    };
+    run_blocking(node, move |settings| {
+        backup::passphrase(settings)
+            .map(|it| root.seal_root(&it))
+            .transpose()
+    })
+    .await
 }
 
 /// Reads the files again, and returns whether the agent restarts for them. Wrong files change nothing.

@@ -1,12 +1,14 @@
 //! Applies the mesh's settings and this node's files, and restarts the server for them.
 
 mod apply;
+mod balancer;
 mod change;
 mod connection;
 mod module;
 pub mod next_start;
 pub mod restart;
 mod trial;
+pub mod user_data;
 
 use super::local::server_conf::run_blocking;
 use super::state::agent::AgentState;
@@ -87,6 +89,9 @@ pub async fn perform_act(node: &Arc<ConfigContext>, act: ConfigAct) -> anyhow::R
             .await
             .map(ActOutcome::done),
         ConfigAct::Connection => connection::describe_connection(&node.for_cluster),
+        ConfigAct::Balancer { file, site } => balancer::describe_balancer(node, file, site).await,
+        ConfigAct::ScrapeJob => balancer::describe_scrape_job(node),
+        ConfigAct::UserDataToken => user_data::reveal_token(node),
     }
 }
 

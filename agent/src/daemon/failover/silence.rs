@@ -1,5 +1,5 @@
-//! Finds the members that have been silent for `cluster.replace_after_s`. That alone removes nobody: a new machine
-//! asks.
+//! Finds the members that have been silent for `cluster.replace_after_s`. That alone removes nobody: another machine
+//! has to take their place.
 
 use crate::daemon::local::providers;
 use crate::daemon::state::context::FailoverContext;

@@ -142,7 +142,7 @@ impl JoinHost for Joiner<'_> {
             .cluster
             .with_roster(|roster| roster.is_witness(member))
             == Some(self.is_witness());
-        has_same_role && replacement::is_abandoned(self.0, member).await
+        has_same_role && replacement::is_abandoned(self.0, member, 0).await
     }
 
     fn show(&self, problems: Vec<JoinProblem>) {

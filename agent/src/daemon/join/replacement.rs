@@ -2,13 +2,18 @@
 //! machine does when it returns.
 
 use super::resync;
+use crate::daemon::cluster::membership::{Removal, remove_member};
+use crate::daemon::failover::silence::is_silent;
 use crate::daemon::state::agent::AgentState;
-use crate::daemon::state::context::JoinContext;
+use crate::daemon::state::context::{ClusterContext, FailoverContext, JoinContext};
 use crate::events::EventKind;
 use futures_util::future::join_all;
-use log::warn;
+use log::{debug, info, warn};
 use pgaa_core::cluster::lifecycle::Stage;
 use pgaa_core::cluster::membership::membership_voters;
+use pgaa_core::cluster::reachability::Reach;
+use pgaa_core::cluster::state::NodeState;
+use pgaa_core::finding::{Finding, FindingCode, Health, Subject};
 use pgaa_core::ids::NodeId;
 use pgaa_core::quorum::is_majority;
 use std::sync::Arc;
@@ -18,8 +23,12 @@ use tokio::time::sleep;
 /// The interval between two checks whether this node was removed, and between two attempts at the export.
 const PERIOD: Duration = Duration::from_secs(1);
 
-/// Has a majority of the members not heard `member` for the time that each is configured with?
-pub(super) async fn is_abandoned(node: &AgentState, member: NodeId) -> bool {
+/// The interval between two checks for a member whose successor has joined already.
+const SURPLUS_PERIOD: Duration = Duration::from_secs(5);
+
+/// Has a majority of the members not heard `member` for the time that each is configured with? `own_votes` is 1 if this
+/// node is a voter and agrees.
+pub(super) async fn is_abandoned(node: &AgentState, member: NodeId, own_votes: usize) -> bool {
     let Some(voters) = node
         .cluster
         .with_roster(membership_voters)
@@ -35,7 +44,68 @@ pub(super) async fn is_abandoned(node: &AgentState, member: NodeId) -> bool {
     }
     let answers = join_all(questions).await;
     let silent = answers.iter().filter(|answer| matches!(answer, Ok(true)));
-    is_majority(silent.count(), voters.len())
+    is_majority(silent.count() + own_votes, voters.len())
+}
+
+/// Removes a silent member whose successor has joined before it stopped, as when a group of machines gets a new image.
+pub async fn remove_surplus(node: Arc<ClusterContext>, failover: Arc<FailoverContext>) {
+    let wanted = node.settings.wanted_nodes.filter(|it| *it > 0);
+    let (Some(wanted), Some(_)) = (wanted, node.settings.policy.replace_after) else {
+        return std::future::pending().await;
+    };
+    loop {
+        node.clocks.pulse(SURPLUS_PERIOD).await;
+        for member in surplus_members(&node, wanted) {
+            if is_silent(&failover, member).await && is_abandoned(&node, member, 1).await {
+                match remove_member(&node, member, Removal::default()).await {
+                    Ok(text) => info!("{wanted} other members are ready, so {text}"),
+                    Err(error) => debug!("a silent member stays for now: {error:#}"),
+                }
+            }
+        }
+    }
+}
+
+/// The members that are down, if `wanted` others are ready, including this one.
+fn surplus_members(node: &AgentState, wanted: u16) -> Vec<NodeId> {
+    let reach = node.cluster.reach(node.clocks.mono());
+    let with = |wanted: Reach| {
+        reach
+            .iter()
+            .filter(move |(_, it)| **it == wanted)
+            .map(|(id, _)| *id)
+    };
+    let ready = node.cluster.with_roster(|roster| {
+        let is_ready = |id: &NodeId| {
+            roster
+                .record(*id)
+                .is_some_and(|it| it.state == NodeState::Ready)
+        };
+        is_ready(&node.id()).then(|| 1 + with(Reach::Up).filter(is_ready).count())
+    });
+    with(Reach::Down)
+        .filter(|_| ready.flatten() >= Some(wanted.into()))
+        .collect()
+}
+
+/// Warns if the mesh has fewer members than `cluster.wanted_nodes`.
+pub fn too_few_finding(node: &AgentState) -> Option<Finding> {
+    let settings = &node.settings;
+    let is_automatic = settings.policy.replace_after.is_some() || settings.restore.is_automatic;
+    let wanted = settings
+        .wanted_nodes
+        .or(is_automatic.then_some(settings.policy.expect))?;
+    let count = node.cluster.with_roster(|roster| roster.everyone().len())?;
+    let is_member = node.cluster.lifecycle().stage == Stage::Ready && !settings.restore.is_drill;
+    (is_member && count < wanted.into()).then(|| Finding {
+        severity: Health::Degraded,
+        code: FindingCode::TooFewNodes.into(),
+        text: format!("the mesh has {count} of the {wanted} nodes that are wanted"),
+        command: format!(
+            "start a new machine; or pgaa-agent config set cluster.wanted_nodes={count}"
+        ),
+        subject: Subject::default(),
+    })
 }
 
 /// This node was removed. Quarantines it if a new machine may have done that, and returns whether it has.

@@ -76,6 +76,7 @@ pub struct Reconciler {
     had_module: bool,
     /// When roles were published and applied last.
     roles_carried: Option<Mono>,
+    has_set_password: bool,
     homes: HomeElection,
     idle: IdleTimer,
     /// The catalog of the last observation.
@@ -142,6 +143,7 @@ impl Reconciler {
             migrated: false,
             had_module: false,
             roles_carried: None,
+            has_set_password: false,
             homes: HomeElection::default(),
             idle: IdleTimer::default(),
             catalog: Catalog::default(),
@@ -208,6 +210,7 @@ impl Reconciler {
             node.record_event(EventKind::PlanRefused, flaw.to_string());
             return IDLE_INTERVAL;
         }
+        self.set_first_password(&observation).await;
         self.sync_roles(&observation).await;
         let outcome = self
             .report_during(Self::execute_plan(&node, &plan, &observation.dsns))
@@ -274,6 +277,25 @@ impl Reconciler {
         self.publisher.schema = postgres::newest_migration();
         node.server.set_migrated(true);
         true
+    }
+
+    /// Roles replicate only when all members are ready, but the founder admits applications earlier.
+    async fn set_first_password(&mut self, observation: &Observation) {
+        let node = &self.node;
+        let facts = observation.observed.postgres.known();
+        let is_founder = || node.cluster.with_roster(|it| it.decree.founder) == Some(node.id());
+        if self.has_set_password
+            || !self.migrated
+            || facts.is_none_or(|it| it.roles.travel)
+            || !is_founder()
+        {
+            return;
+        }
+        // `sync_roles` reports failures, and tries again.
+        self.has_set_password = true;
+        if let Ok(Some(password)) = Verifier::configured(&node.settings.postgres) {
+            let _ = node.postgres.ddl.set_first_password(&password).await;
+        }
     }
 
     /// Publishes and applies roles, before the plan lets applications in.

@@ -193,6 +193,10 @@ fn collect_findings(node: &DaemonContext) -> Vec<Finding> {
     findings.extend(crate::daemon::cluster::gossip::blocked_finding(node));
     findings.extend(crate::daemon::config::config_findings(node));
     findings.extend(long_lived_token(node));
+    findings.extend(crate::daemon::config::user_data::user_data_finding(
+        &node.for_config,
+    ));
+    findings.extend(join::replacement::too_few_finding(node));
     findings.extend(unproven_backups_finding(node));
     findings.extend(node.for_failover.failover.refusal().map(|it| it.finding()));
     findings.extend(node.for_failover.failover.flow().1.clone());
@@ -371,10 +375,11 @@ fn refused_token(node: &DaemonContext) -> Option<Finding> {
         code: FindingCode::TokenRefused.into(),
         text: format!(
             "this node can't join with its {}",
-            why.split(';').next().unwrap_or(&why)
+            why.split(';').next().unwrap_or(&why).replace("this node does", "another node does")
         ),
         command: format!(
-            "pgaa-agent token create, on a member; {install}; then systemctl restart pgaa-agent"
+            "pgaa-agent token create, on a member; {install}; then systemctl restart pgaa-agent. For further machines, \
+             use the user-data of pgaa-agent cloud-init current"
         ),
         subject: Subject::default(),
     })

@@ -322,8 +322,21 @@ impl ClusterState {
             .everyone()
             .into_iter()
             .filter(|node| *node != self.me);
+        let reach = |node| known.reachability.reach(node, now);
+        let address = |node| roster.record(node).map(|it| it.endpoints.grpc);
+        // Gossip keeps one identity for each address, so it forgets a dead node whose successor has that address.
+        let is_displaced = |node| {
+            let mut all = roster.all_records();
+            all.any(|it| {
+                Some(it.endpoints.grpc) == address(node)
+                    && (it.node == self.me || reach(it.node) == Reach::Up)
+            })
+        };
         others
-            .map(|node| (node, known.reachability.reach(node, now)))
+            .map(|node| match reach(node) {
+                Reach::Unknown if is_displaced(node) => (node, Reach::Down),
+                known @ (Reach::Unknown | Reach::Up | Reach::Down) => (node, known),
+            })
             .collect()
     }
 

@@ -12,8 +12,13 @@ use tokio::sync::futures::Notified;
 use tokio::sync::watch::Ref;
 use tokio::sync::{Notify, watch};
 
-/// No waiting cures these.
-const FINAL_REFUSALS: [&str; 3] = ["expired_token", "revoked_token", "used_up_token"];
+/// The refusals whose cause is the token.
+const TOKEN_REFUSALS: [&str; 4] = [
+    "expired_token",
+    "revoked_token",
+    "unknown_token",
+    "used_up_token",
+];
 
 /// A refused node asks again sooner.
 const REFUSAL_FRESH: Duration = Duration::from_secs(30);
@@ -97,7 +102,7 @@ impl Formation {
     /// Notes why a pairing has failed. One that succeeds proves nothing: other new machines still accept a used token.
     pub fn note_pairing(&self, error: Option<&PairingError>, now: Mono) {
         if let Some(PairingError::Refused { refusal, .. }) = error
-            && FINAL_REFUSALS.contains(&refusal.code.as_str())
+            && TOKEN_REFUSALS.contains(&refusal.code.as_str())
         {
             *self.token_refusal.lock() = Some((now, refusal.clone()));
         }

@@ -169,7 +169,10 @@ fn open_cluster(
     let member = agent.cluster.with_roster(|_| ()).is_some();
     let (token, token_file) = startup::join_token(settings, &tokens, member, agent.clocks)?.unzip();
     let hello = startup::first_hello(settings, &agent.identity);
-    let founding = Founding::restore(hello, &settings.policy, agent.store.founding()?);
+    let mut founding = Founding::restore(hello, &settings.policy, agent.store.founding()?);
+    if !crate::container::init_scripts::list_scripts(settings).is_empty() {
+        founding.set_restores(true);
+    }
     let cluster_name = settings.policy.cluster_name.clone();
     let pairing = PairingClient::new(Arc::clone(&agent.credentials), cluster_name, token);
     let (authority, keyring) = (Authority::load(directory)?, Keyring::load(directory)?);

@@ -49,6 +49,16 @@ impl Ddl {
         Ok(())
     }
 
+    /// Gives the owner a password before roles replicate, unless it has one.
+    pub async fn set_first_password(&self, password: &Verifier) -> Result<(), SqlError> {
+        let session = self.pool.take(Purpose::Change).await?;
+        let (owner, verifier) = (&self.pool.owner, password.reveal());
+        session
+            .execute_generated(&sql!("owner_password_ddl"), &[owner, &verifier])
+            .await
+            .map(drop)
+    }
+
     /// Tells the other nodes who owns what here. Waits for the schema lease.
     pub async fn publish_owners(&self) -> Result<(), SqlError> {
         self.pool

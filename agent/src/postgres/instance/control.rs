@@ -121,6 +121,19 @@ impl Instance {
         )
     }
 
+    /// The ordinary roles that log in with a password, each with its hash.
+    pub async fn logins(&self) -> Result<Vec<(String, String)>, SqlError> {
+        let sql = sql!("logins");
+        let rows = self.pool.pooled(Purpose::Observe).rows(&sql, &[]).await?;
+        let login = |row: &Row| {
+            Ok((
+                column(sql.name, row, "name")?,
+                column(sql.name, row, "hash")?,
+            ))
+        };
+        rows.iter().map(login).collect()
+    }
+
     /// Terminates the session of a transaction, if that is still open.
     pub async fn end_transaction(&self, xid: u32) -> Result<(), SqlError> {
         self.pool

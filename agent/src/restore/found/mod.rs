@@ -21,7 +21,7 @@ use crate::postgres::instance::server::{self, Server};
 use anyhow::{Context, bail};
 use jiff::Timestamp;
 use paths::{RestorePaths, move_identity, rename_once};
-use pgaa_core::cluster::mesh_config::MeshConfig;
+use pgaa_core::cluster::mesh_config::Inheritance;
 use pgaa_core::restore::Target;
 use pgaa_core::restore::found::{MeshRestoreState, RestoreStep, Role};
 use pgaa_core::time::Wall;
@@ -114,7 +114,7 @@ impl MeshRestore {
             past: Some((request.source.target, request.source.stanza)),
             mesh: request.source.mesh,
             typed: request.typed,
-            config: MeshConfig::default(),
+            config: Inheritance::default(),
             warning: None,
         };
         let mut restore = MeshRestore {
@@ -357,6 +357,12 @@ impl MeshRestore {
                 record.system_identifier = manifest.stanza.parts().map(|(_, system)| system);
                 record.ancestors.clone_from(&manifest.ancestors);
                 record.summary = self.summary(manifest, changes);
+                record.sealed_root = self
+                    .progress_record
+                    .config
+                    .sealed_root
+                    .clone()
+                    .filter(|_| self.keeps_root());
             })?;
             if !config.is_initial() {
                 mesh::store_applied(&self.paths.state, &config)?;
@@ -364,6 +370,13 @@ impl MeshRestore {
             self.paths.install_restored()?;
         }
         self.discard_copy()
+    }
+
+    /// An earlier state may have a root that was replaced because it had leaked, and a drill must not pass for the original.
+    fn keeps_root(&self) -> bool {
+        self.progress_record.role == Role::NewMachine
+            && self.request().source.target == Target::Latest
+            && !self.settings.restore.is_drill
     }
 
     fn summary(&self, manifest: &Manifest, changes: Vec<String>) -> String {

@@ -19,6 +19,9 @@ pub struct RestoreRecord {
     /// A description of the restored state and the changed settings.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub summary: String,
+    /// The root certificate that the new mesh continues, as the backup has it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sealed_root: Option<String>,
 }
 
 impl RestoreRecord {
@@ -27,7 +30,8 @@ impl RestoreRecord {
         durable::read_json(&state_dir.join(FILE))
     }
 
-    pub(super) fn update(
+    /// Changes the record, or creates it.
+    pub fn update(
         state_dir: &Path,
         change: impl FnOnce(&mut RestoreRecord),
     ) -> Result<(), DurableError> {

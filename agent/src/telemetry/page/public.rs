@@ -63,6 +63,8 @@ fn generic_summary(code: FindingCode) -> Option<&'static str> {
         Code::SettingDrift => "a setting differs from what the mesh needs",
         Code::SubscriberStuck => "another member can't apply a transaction",
         Code::ObservationBlocked => "the agent can't read its server's state",
+        Code::TooFewNodes => "the mesh has fewer nodes than are wanted",
+        Code::UserDataOutdated => "new machines can't use the user-data",
         Code::TokenLongLived => "a join token stays valid for days",
         Code::TransactionRetainsWal => "an open transaction retains WAL",
         Code::ConsumerStale => "a consumer has missed changes",

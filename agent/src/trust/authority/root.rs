@@ -64,7 +64,7 @@ impl Authority {
         names::find_extension(&self.certificate, ROOT_OID).is_some()
     }
 
-    fn root(&self, now: Wall) -> Result<Authority, AuthorityError> {
+    pub(super) fn root(&self, now: Wall) -> Result<Authority, AuthorityError> {
         let Some(content) = names::find_extension(&self.certificate, ROOT_OID) else {
             return self.as_root(now);
         };

@@ -79,17 +79,17 @@ fn terraform_boots_two_sites_and_an_application_connects() -> Result<()> {
 #[test]
 fn haproxy_and_pgbouncer_follow_the_home_across_reloads() -> Result<()> {
     play_with(3, rendered(3)?, |yard| {
-        yard.add_bare(NOTHING)?;
         yard.switch_on()?;
-        let [a, b, c, proxy] = yard.each()?;
-        let nodes = [a, b, c];
+        let nodes @ [a, ..] = yard.each::<3>()?;
         yard.await_mesh(seconds(120), &nodes)?;
         a.run(
             "pgaa-agent",
             &["config", "set", "network.probes=0.0.0.0:7434"],
         )?;
         yard.await_mesh(seconds(60), &nodes)?;
-        install_proxies(yard, proxy, a)?;
+        add_balancer(yard, &a.run("pgaa-agent", &["balancer"])?)?;
+        let [a, b, c, proxy] = yard.each()?;
+        let nodes = [a, b, c];
         let [balanced, pooled] = [5432, 6432].map(|port| {
             format!("postgresql://shop:{PASSWORD_IN_URL}@{CLIENT}:{port}/shop?sslmode=require")
         });
@@ -133,7 +133,39 @@ fn a_reload_admits_no_second_writer(proxy: &Machine, url: &str, home: &str) -> R
     Ok(())
 }
 
-/// As docs/home.md says.
+/// Boots a machine with a load balancer's user-data. Its packages come from a repository on its own disk.
+pub fn add_balancer(yard: &mut Yard, user_data: &str) -> Result<()> {
+    let packages = script(".ci/image-packages", &["haproxy", "pgbouncer", "ssl-cert"])?;
+    let proxy = yard.add_bare(user_data)?;
+    let mut index = String::new();
+    for (number, entry) in fs::read_dir(packages)?.enumerate() {
+        let path = entry?.path();
+        proxy.place(&path, &format!("srv/packages/{number}.deb"))?;
+        let control = run(clean("dpkg-deb").arg("--field").arg(&path))?;
+        let (size, sum) = (
+            fs::metadata(&path)?.len(),
+            run(clean("sha256sum").arg(&path))?,
+        );
+        index +=
+            &format!("{control}\nFilename: ./{number}.deb\nSize: {size}\nSHA256: {sum:.64}\n\n");
+    }
+    proxy.write("srv/packages/Packages", &index)?;
+    proxy.write(
+        "srv/packages/sources.list",
+        "deb [trusted=yes] copy:/srv/packages ./\n",
+    )?;
+    let only_these =
+        "Dir::Etc::SourceList \"/srv/packages/sources.list\"; Dir::Etc::SourceParts \"-\";\n";
+    proxy.write("etc/apt/apt.conf.d/90-test", only_these)?;
+    proxy.switch_on()?;
+    let proxy = yard.machines().last().context("no machine")?;
+    yard.eventually(seconds(180), "the load balancer has booted", || {
+        is_sound(proxy)
+    })
+    .map(drop)
+}
+
+/// Installs the load balancer on a running machine, as docs/home.md says.
 pub fn install_proxies(yard: &Yard, proxy: &Machine, node: &Machine) -> Result<()> {
     yard.eventually(seconds(60), "the proxy has booted", || is_sound(proxy))?;
     proxy.run("mkdir", &["/root/packages"])?;
@@ -148,29 +180,15 @@ pub fn install_proxies(yard: &Yard, proxy: &Machine, node: &Machine) -> Result<(
         )?;
     }
     proxy.shell("dpkg --force-unsafe-io --install /root/packages/*.deb")?;
-    let example = |name: &str| {
-        node.run(
-            "cat",
-            &[&format!("/usr/share/doc/pgaa-agent/examples/{name}")],
-        )
-    };
-    let pgbouncer = example("pgbouncer.ini")?;
-    let command = pgbouncer
-        .lines()
-        .filter_map(|line| line.strip_prefix(";     "))
-        .collect::<Vec<_>>()
-        .join(" ");
-    let (list_roles, _) = command
-        .split_once(" > ")
-        .context("the example has no command")?;
-    for (path, text) in [
-        (
-            "etc/haproxy/haproxy.cfg",
-            example("haproxy.cfg")?.replace("10.0.0.", "10.77.0."),
-        ),
-        ("etc/pgbouncer/userlist.txt", node.shell(list_roles)?),
-        ("etc/pgbouncer/pgbouncer.ini", pgbouncer),
+    for (directory, name) in [
+        ("haproxy", "haproxy.cfg"),
+        ("pgbouncer", "userlist.txt"),
+        ("pgbouncer", "pgbouncer.ini"),
     ] {
+        let (text, path) = (
+            node.run("pgaa-agent", &["balancer", name])?,
+            &format!("etc/{directory}/{name}"),
+        );
         proxy.run(
             "sh",
             &["-c", "printf '%s\\n' \"$1\" >\"/$2\"", "write", &text, path],

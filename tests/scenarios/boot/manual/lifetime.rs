@@ -2,7 +2,7 @@
 
 use super::client::{Client, TABLE};
 use super::page::{Section, follow};
-use super::{Laptop, MESH_MAX, application, await_no_problems, await_restorable};
+use super::{Laptop, MESH_MAX, PASSWORD, application, await_no_problems, await_restorable};
 use crate::machine::Machine;
 use crate::seconds;
 use crate::yard::{Yard, play_with};
@@ -20,11 +20,24 @@ enum Procedure {
     LoseTwo,
     LoseAll,
     Drill,
+    RotateKeys,
+    MoveBackups,
+    ReplaceNewFirst,
 }
 
 use Procedure::*;
 
-const PROCEDURES: [Procedure; 6] = [Configure, Restart, Replace, LoseTwo, LoseAll, Drill];
+const PROCEDURES: [Procedure; 9] = [
+    Configure,
+    Restart,
+    Replace,
+    LoseTwo,
+    LoseAll,
+    Drill,
+    RotateKeys,
+    MoveBackups,
+    ReplaceNewFirst,
+];
 
 /// A restore replays a segment for every five seconds since the backup.
 const RESTORE_MAX: Duration = Duration::from_secs(600);
@@ -35,6 +48,8 @@ struct Expected {
     work_mem: usize,
     max_files: usize,
     has_one_writer: bool,
+    /// The output of `pgaa-agent connection`.
+    root: String,
 }
 
 struct Lifetime<'a> {
@@ -53,7 +68,10 @@ fn one_writer_survives_all_procedures_in_any_order() -> Result<()> {
         let mut random = StdRng::seed_from_u64(seed);
         let mut procedures = [
             &PROCEDURES[..],
-            &[LoseAll, PROCEDURES[random.random_range(0..6)]],
+            &[
+                LoseAll,
+                PROCEDURES[random.random_range(0..PROCEDURES.len())],
+            ],
         ]
         .concat();
         procedures.shuffle(&mut random);
@@ -83,11 +101,22 @@ fn play(has_one_writer: bool, steps: &[(Procedure, usize)]) -> Result<()> {
                 LoseTwo => mesh.lose_all_but(machine),
                 LoseAll => mesh.lose_all(),
                 Drill => mesh.drill(),
+                RotateKeys => mesh.rotate_keys(machine),
+                MoveBackups => mesh.move_backups(machine),
+                ReplaceNewFirst => mesh.replace_new_first(machine),
             }
             .and_then(|()| mesh.check())
             .with_context(|| format!("{procedure:?}"))
         })
     })
+}
+
+fn await_root(yard: &Yard, machine: &Machine) -> Result<String> {
+    let print = || machine.run("pgaa-agent", &["connection"]);
+    yard.eventually(seconds(60), "the node prints its root", || {
+        print().map(drop)
+    })?;
+    print()
 }
 
 impl<'a> Lifetime<'a> {
@@ -112,12 +141,14 @@ impl<'a> Lifetime<'a> {
             first,
             &format!("pgaa-agent config set work_mem=5MB backup.keep_days=5 {mode}"),
         )?;
+        let root = await_root(yard, first)?;
         let (client, expected) = (
             Client::start(yard)?,
             Expected {
                 work_mem: 5,
                 max_files: 1_000,
                 has_one_writer,
+                root,
             },
         );
         let mesh = Lifetime {
@@ -157,6 +188,72 @@ impl<'a> Lifetime<'a> {
         numbers
             .iter()
             .try_for_each(|number| self.yard.replace(*number, &self.user_data)?.switch_on())
+    }
+
+    /// Waits for the warning on all members, and follows its remedy on one.
+    fn renew_user_data(&mut self, on: usize) -> Result<()> {
+        let members = self.members();
+        self.yard
+            .eventually(seconds(90), "the user-data is outdated", || {
+                for machine in &members {
+                    ensure!(
+                        machine
+                            .status()?
+                            .findings
+                            .iter()
+                            .any(|it| it.code == "user_data_outdated")
+                    );
+                }
+                Ok(())
+            })?;
+        self.yard.await_mesh(MESH_MAX, &members)?;
+        self.user_data = members[on].run("pgaa-agent", &["cloud-init", "current"])? + "\n";
+        Ok(())
+    }
+
+    fn rotate_keys(&mut self, on: usize) -> Result<()> {
+        follow(self.members()[on], "pgaa-agent cluster rotate-keys")?;
+        self.renew_user_data(on)?;
+        self.expected.root = await_root(self.yard, self.members()[on])?;
+        Ok(())
+    }
+
+    /// A new passphrase needs a new path.
+    fn move_backups(&mut self, on: usize) -> Result<()> {
+        let path = format!("/moved-{}", self.client.position());
+        self.laptop.follow(&format!(
+            "openssl rand -base64 32 >backup-cipher; sed -i '/^path/d' backup.toml; echo 'path = \"{path}\"' >>backup.toml"
+        ))?;
+        let cipher = self.laptop.read("backup-cipher")?;
+        let change = format!(
+            "printf %s '{cipher}' >cipher; pgaa-agent config set backup.path={path} backup.cipher_file=cipher"
+        );
+        follow(self.members()[on], &change)?;
+        self.renew_user_data(on)
+    }
+
+    /// A spare machine joins before the member is destroyed. The member's address is then used again, and the spare destroyed.
+    fn replace_new_first(&mut self, number: usize) -> Result<()> {
+        let user_data = self.user_data.clone();
+        self.boot_spare(&user_data)?;
+        for lost in [number, 3] {
+            let mut all: Vec<&Machine> = self.yard.machines().iter().collect();
+            self.yard.await_mesh(MESH_MAX, &all)?;
+            all.remove(lost).cut_power()?;
+            self.yard.await_mesh(MESH_MAX, &all)?;
+            if lost == number {
+                self.replace(&[number])?;
+            }
+        }
+        Ok(())
+    }
+
+    fn boot_spare(&mut self, user_data: &str) -> Result<()> {
+        match self.yard.machines().len() {
+            3 => self.yard.add_with(user_data)?,
+            _ => drop(self.yard.replace(3, user_data)?),
+        }
+        self.yard.machines()[3].switch_on()
     }
 
     fn lose_all_but(&mut self, survivor: usize) -> Result<()> {
@@ -205,12 +302,8 @@ impl<'a> Lifetime<'a> {
             .commands()?;
         self.laptop.follow(&render)?;
         let user_data = self.laptop.read("drill-user-data")?;
-        match self.yard.machines().len() {
-            3 => self.yard.add_with(&user_data)?,
-            _ => drop(self.yard.replace(3, &user_data)?),
-        }
+        self.boot_spare(&user_data)?;
         let drill = &self.yard.machines()[3];
-        drill.switch_on()?;
         self.yard.await_mesh(RESTORE_MAX, &[drill])?;
         self.client.numbers_on(drill, safe)?;
         self.yard
@@ -257,12 +350,20 @@ impl<'a> Lifetime<'a> {
             work_mem,
             max_files,
             has_one_writer,
+            ref root,
         } = self.expected;
         let parameters =
             "select current_setting('work_mem'), current_setting('max_files_per_process')";
         self.yard
             .await_answer(&members, parameters, &format!("{work_mem}MB|{max_files}"))?;
         for machine in &members {
+            let with_root = "printf %s \"$1\" >/root/root.crt; PGPASSWORD=$2 psql -XAtc 'select 1' \\
+                \"host=$3 user=shop sslmode=verify-full sslrootcert=/root/root.crt\"";
+            let address = format!("10.77.0.{}", machine.name().as_bytes()[0] - b'a' + 11);
+            machine.run(
+                "sh",
+                &["-c", with_root, "connect", root, PASSWORD, &address],
+            )?;
             let shown = machine.run("pgaa-agent", &["config", "show"])?;
             let has = |line: &str| shown.lines().any(|it| it.starts_with(line));
             ensure!(has(&format!("keep_days = {work_mem}")), "{shown}");

@@ -61,10 +61,11 @@ pub fn destroy(node: &Node) -> Result<()> {
 
 #[test]
 fn auto_waits_for_the_repository_and_for_a_running_mesh_and_keeps_the_settings() -> Result<()> {
+    const FIRST_DAY: &str = "[parameters]\ntemp_buffers = \"5MB\"\n";
     play_unstarted(2, |cluster| {
         let _servers = AgentsServers(cluster);
         let [a, b] = cluster.each()?;
-        boot(cluster, a, "auto", "")?;
+        boot(cluster, a, "auto", FIRST_DAY)?;
         cluster.eventually(seconds(60), "it doesn't start empty", |_| {
             a.tells("restore_failed", "mount or create it")
         })?;
@@ -81,7 +82,12 @@ fn auto_waits_for_the_repository_and_for_a_running_mesh_and_keeps_the_settings()
             ],
         )?;
 
-        boot(cluster, b, "auto", "[parameters]\nwork_mem = \"7MB\"\n")?;
+        boot(
+            cluster,
+            b,
+            "auto",
+            &format!("{FIRST_DAY}work_mem = \"7MB\"\n"),
+        )?;
         let waits = |_: &Cluster| {
             ensure!(b.status()?.node.reason == "another mesh may still be running");
             Ok(())

@@ -118,3 +118,28 @@ fn a_member_that_is_out_of_connections_is_not_replaced() -> Result<()> {
         new.tells("join_problem", "doesn't answer")
     })
 }
+
+#[test]
+fn a_successor_that_joins_first_replaces_its_member_and_a_missing_one_is_reported() -> Result<()> {
+    play_unstarted(4, |cluster| {
+        let [a, b, old, new] = start(cluster)?;
+        a.order(&["config", "set", "cluster.wanted_nodes=3"])?;
+        cluster.boot(&[new])?;
+        cluster.await_assembly(ASSEMBLY_MAX)?;
+        cluster.net.isolate(old.name())?;
+        cluster.eventually(RECOVERY_MAX, "the old member is removed", |it| {
+            it.assembled_among(&[a, b, new])
+        })?;
+
+        // Two others are too few to do without it.
+        cluster.net.isolate(new.name())?;
+        sleep(seconds(30));
+        ensure!(a.status()?.members.len() == 3);
+        a.order(&["node", "remove", new.name()])?;
+        cluster
+            .eventually(seconds(30), "status warns", |_| {
+                b.tells("too_few_nodes", "2 of the 3")
+            })
+            .map(drop)
+    })
+}

@@ -292,6 +292,7 @@ fn settings(directory: &Path, port: u16) -> Result<Settings> {
         profile: NetworkProfile::Lan,
     };
     Ok(Settings {
+        wanted_nodes: None,
         restore: Default::default(),
         policy,
         node: NodeSettings {

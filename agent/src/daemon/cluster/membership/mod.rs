@@ -313,7 +313,7 @@ fn new_keys(
     }
     let authority = match ca {
         Some(ca) => ca,
-        None => Authority::create(roster.decree.cluster, node.clocks.wall())?,
+        None => super::keys::create_authority(node, roster.decree.cluster)?,
     };
     let keys = KeySet::create(authority, &node.trust.keys()?)?;
     keys.store(&node.settings.paths.state_dir)?;

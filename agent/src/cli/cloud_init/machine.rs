@@ -1,0 +1,244 @@
+//! The parts of the user-data that describe a machine instead of the mesh, and the template that holds all parts.
+
+use super::args::MachineArgs;
+use super::{read_text, refusal};
+use crate::cli::exit::CommandFailure;
+use crate::control::READERS_GROUP;
+use crate::user_data::{FileEntry, INDENT, indent_lines};
+use anyhow::Context;
+use serde::{Deserialize, Serialize};
+use std::path::Path;
+
+/// The shipped templates, which `make boot-test` boots: for an image that has the package,
+const BAKED: &str = include_str!("../../../../cloud-init/user-data");
+
+/// for one that has not,
+const INSTALL: &str = include_str!("../../../../cloud-init/user-data-install");
+
+/// and for machines that are handed the token by themselves.
+const CREDENTIAL: &str = include_str!("../../../../cloud-init/user-data-credential");
+
+/// The placeholders for the package and its hash.
+const NO_PACKAGE: [&str; 2] = ["https://example.org/pgaa-agent.deb", "REPLACE-SHA256"];
+
+/// The placeholder for the join token.
+const NO_TOKEN: &str = "pgaa1.REPLACE-ID.REPLACE-SECRET";
+
+/// An item of `runcmd`, for an image without pgBackRest.
+pub(super) const INSTALL_PGBACKREST: &str = "  - \"command -v pgbackrest >/dev/null || { apt-get update; apt-get install --yes pgbackrest; }\"\n";
+
+/// Where the user-data leaves its [`Machine`] for `cloud-init current`.
+pub(super) const MACHINE_FILE: &str = "/etc/pgaa/machine.json";
+
+/// They would restart all servers at about the same time.
+const NO_UNATTENDED_UPGRADES: &str = "\
+// Upgrade these one node at a time: see upgrades.md in /usr/share/doc/pgaa-agent/docs.
+Unattended-Upgrade::Package-Blacklist { \"postgresql-\"; \"pgaa-agent\"; };";
+
+/// What a new machine needs beside its configuration.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Machine {
+    /// The package's URL and SHA-256.
+    pub package: Option<(String, String)>,
+    pub status_users: Vec<String>,
+    pub ssh_keys: Vec<String>,
+    pub data_volume: Option<String>,
+    /// Are the token and the backups' secrets systemd credentials?
+    pub has_credentials: bool,
+}
+
+impl Machine {
+    /// This machine, changed by the options that are given.
+    pub fn with(mut self, given: &MachineArgs) -> Result<Machine, CommandFailure> {
+        let package = given.package_url.clone().zip(given.package_sha256.clone());
+        self.package = package.or(self.package);
+        self.data_volume = given.data_volume.clone().or(self.data_volume);
+        self.has_credentials |= given.token_file.is_some();
+        if !given.status_users.is_empty() {
+            self.status_users.clone_from(&given.status_users);
+        }
+        if let Some(file) = &given.ssh_keys_file {
+            self.ssh_keys = read_ssh_keys(file)?;
+        }
+        Ok(self)
+    }
+
+    fn template(&self) -> &'static str {
+        match (&self.package, self.has_credentials) {
+            (Some(_), _) => INSTALL,
+            (None, true) => CREDENTIAL,
+            (None, false) => BAKED,
+        }
+    }
+
+    /// The template's example of agent.toml.
+    pub fn sample_configuration(&self) -> anyhow::Result<String> {
+        Ok(split_template(self.template())?.1)
+    }
+
+    /// The whole user-data. `configuration` is its agent.toml, which is checked here.
+    pub fn user_data(
+        &self,
+        configuration: &str,
+        files: &[FileEntry],
+        token: &str,
+    ) -> Result<String, CommandFailure> {
+        let settings = crate::config::check_text(configuration)?;
+        let is_witness = settings.policy.is_witness;
+        let (before, _, after) = split_template(self.template())?;
+        // Placeholders are replaced only in the template, not in what the user has given.
+        let mut after = if self.has_credentials {
+            without_token(after)
+        } else {
+            after.replace(NO_TOKEN, token)
+        };
+        if is_witness {
+            after = after.replace("--install-recommends", "--no-install-recommends");
+        }
+        if let Some((url, sha256)) = &self.package {
+            after = with_package(&after, url, sha256)?;
+        }
+        let parts = [
+            before,
+            &indent_lines(&format!("{}\n\n", configuration.trim_end())),
+            &self.file_entries(files)?,
+            &after,
+            settings
+                .backup
+                .repository
+                .map_or("", |_| INSTALL_PGBACKREST),
+            &status_user_commands(&self.status_users)?,
+            &self.ssh_section(),
+            &volume_sections(self.data_volume.as_deref().filter(|_| !is_witness))?,
+        ];
+        Ok(parts.concat())
+    }
+
+    fn file_entries(&self, files: &[FileEntry]) -> anyhow::Result<String> {
+        // Before the package is installed there is no such group. The package then gives the files to it.
+        let owner = self
+            .package
+            .as_ref()
+            .map_or("root:postgres", |_| "root:root");
+        let own = [
+            FileEntry::public(MACHINE_FILE, &serde_json::to_string(self)?),
+            FileEntry::public("/etc/apt/apt.conf.d/52pgaa", NO_UNATTENDED_UPGRADES),
+        ];
+        Ok(files
+            .iter()
+            .chain(&own)
+            .map(|it| it.to_yaml(owner))
+            .collect())
+    }
+
+    fn ssh_section(&self) -> String {
+        if self.ssh_keys.is_empty() {
+            return String::new();
+        }
+        format!(
+            "\nssh_authorized_keys: {}\n",
+            serde_json::json!(self.ssh_keys)
+        )
+    }
+}
+
+/// The keys of a file like `authorized_keys`.
+fn read_ssh_keys(file: &Path) -> Result<Vec<String>, CommandFailure> {
+    let text = read_text(file)?;
+    let lines = text.lines().map(str::trim);
+    let keys: Vec<&str> = lines
+        .filter(|it| !it.is_empty() && !it.starts_with('#'))
+        .collect();
+    let is_public_key = |line: &&str| {
+        line.split_whitespace()
+            .skip(1)
+            .any(|it| it.starts_with("AAAA"))
+    };
+    if keys.is_empty() || !keys.iter().all(is_public_key) {
+        return Err(refusal(format!(
+            "{} must have public keys, one a line, like ~/.ssh/id_ed25519.pub",
+            file.display()
+        )));
+    }
+    Ok(keys.into_iter().map(str::to_owned).collect())
+}
+
+/// cloud-init formats the device unless it has a file system. Without the device the machine boots, but PostgreSQL doesn't start.
+fn volume_sections(device: Option<&str>) -> Result<String, CommandFailure> {
+    let Some(device) = device else {
+        return Ok(String::new());
+    };
+    let fits = |c: char| c.is_ascii_alphanumeric() || "/-_.:".contains(c);
+    if !device.starts_with("/dev/") || !device.chars().all(fits) {
+        return Err(refusal(format!(
+            "--data-volume: {device:?} is not a device like /dev/vdb"
+        )));
+    }
+    Ok(format!(
+        "\nfs_setup:\n  - {{device: \"{device}\", partition: any, filesystem: ext4, overwrite: false}}\n\
+         mounts:\n  - [\"{device}\", /var/lib/postgresql, auto, \"defaults,noatime,nofail\", \"0\", \"2\"]\n"
+    ))
+}
+
+/// Items of `runcmd`, which come after the package has created the group.
+fn status_user_commands(users: &[String]) -> Result<String, CommandFailure> {
+    let fits = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+    let item = |user: &String| {
+        if !user.is_empty() && !user.starts_with('-') && user.chars().all(fits) {
+            Ok(format!(
+                "  - [usermod, --append, --groups, {READERS_GROUP}, \"{user}\"]\n"
+            ))
+        } else {
+            Err(refusal(format!(
+                "--status-users: {user:?} is not a valid user name"
+            )))
+        }
+    };
+    users.iter().map(item).collect()
+}
+
+fn without_token(template: &str) -> String {
+    let paragraphs = template.split_inclusive("\n\n");
+    paragraphs.filter(|it| !it.contains(NO_TOKEN)).collect()
+}
+
+/// Fills in where the package is. Both stand in quotes in YAML, and neither has any.
+fn with_package(text: &str, url: &str, sha256: &str) -> Result<String, CommandFailure> {
+    let remote = url.starts_with("https://") || url.starts_with("http://");
+    let plain = |c: char| c.is_ascii_graphic() && !matches!(c, '"' | '\\');
+    if !remote || !url.chars().all(plain) {
+        return Err(refusal(format!(
+            "{url:?} is not an http:// or https:// URL"
+        )));
+    }
+    if sha256.len() != 64 || !sha256.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        return Err(refusal(format!(
+            "{sha256:?} is not a SHA-256 checksum: sha256sum prints 64 hex digits"
+        )));
+    }
+    let [no_url, no_sha256] = NO_PACKAGE;
+    Ok(text.replace(no_url, url).replace(no_sha256, sha256))
+}
+
+/// The template around its configuration, and the configuration without its indentation.
+pub(super) fn split_template(template: &str) -> anyhow::Result<(&str, String, &str)> {
+    const START: &str = "content: |\n";
+    let start = template.find(START).context("the template is damaged")? + START.len();
+    let (before, rest) = template.split_at(start);
+    let belongs = |line: &&str| line.starts_with(INDENT) || line.trim().is_empty();
+    let length = rest
+        .split_inclusive('\n')
+        .take_while(belongs)
+        .map(str::len)
+        .sum();
+    let (inside, after) = rest.split_at(length);
+    let lines = inside
+        .lines()
+        .map(|line| line.strip_prefix(INDENT).unwrap_or(""));
+    Ok((
+        before,
+        lines.map(|line| format!("{line}\n")).collect(),
+        after,
+    ))
+}
