@@ -1,6 +1,7 @@
 """docs/containers.md with Podman."""
 
 import os
+import pathlib
 import shlex
 import shutil
 
@@ -65,14 +66,50 @@ def test_one_container_is_used_like_the_official_image():
     assert "database system is shut down" in shell("podman logs db 2>&1")
 
 
+@pytest.mark.parametrize(
+    ("options", "command"),
+    [("", "postgres -c max_connections=200"), ("--user 1000 --passwd=false", "-c max_connections=200")],
+)
+def test_the_official_images_habits_work(options, command):
+    assert shell("podman run --rm localhost/pgaa psql --version").startswith("psql")
+    shell(f"podman run -d --name db {options} -e POSTGRES_USER=app -e POSTGRES_PASSWORD=secret localhost/pgaa {command}")
+    eventually(lambda: shell("podman exec db test -e /run/pgaa/agent.d && echo started"), 30)
+    login = "psql postgresql://app:secret@127.0.0.1 -Atc 'show max_connections'"
+    until_ready = f"until pg_isready -q -h 127.0.0.1 -U app; do sleep 0.1; done; {login}"
+    assert shell(f"podman exec db timeout 120 bash -c {shlex.quote(until_ready)}") == "200"
+    assert shell("podman exec db psql -U app -Atc 'select user'") == "app"
+    assert "dump complete" in shell("podman exec db pg_dump -U app")
+
+
+def test_a_failed_init_script_stops_the_container(tmp_path):
+    (tmp_path / "bad.sql").write_text("create table half (id int primary key); select no_such_column;")
+    start = f"podman run --rm -e POSTGRES_PASSWORD=x -v db:/var/lib/postgresql/data -v {tmp_path}/bad.sql"
+    start = f"timeout 200 {start}:/docker-entrypoint-initdb.d/bad.sql localhost/pgaa 2>&1 || echo exit $?"
+    first, second = shell(start), shell(start)
+    assert "no_such_column" in first and "no_such_column" not in second
+    assert all("empty volumes" in it and it.endswith("exit 78") for it in (first, second))
+
+
+def add_init_scripts():
+    """They create the table, with one row."""
+    pathlib.Path("init").mkdir()
+    pathlib.Path("init/1.sql").write_text(f"create extension pg_stat_statements; {TABLE};")
+    pathlib.Path("init/2.sh").write_text('psql -U "$POSTGRES_USER" -c "insert into entry (number) values (-1)"')
+    compose, volume = pathlib.Path("compose.yaml"), '"token:/var/lib/pgaa-token"'
+    compose.write_text(compose.read_text().replace(volume, f'{volume}, "./init:/docker-entrypoint-initdb.d:ro"'))
+
+
 def test_three_nodes_serve_one_port():
+    add_init_scripts()
     build, start, restart = blocks("containers", "Three nodes with Compose")
     # The build needs a network, so `images` has run it.
     shell(build.replace("docker compose build", ""))
     shell(start)
     conninfo = f"host=127.0.0.1 user=shop password={shell('cut -d= -f2 .env')}"
-    eventually(lambda: run(*ON_HOST, "psql", conninfo, "-c", TABLE), 30)
+    eventually(lambda: run(*ON_HOST, "psql", conninfo, "-c", "table entry"), 30)
+    assert [sql(it, "select rolsuper from pg_roles where rolname = 'shop'") for it in NODES] == ["f"] * 3
     ledger = Ledger()
+    ledger.committed.add("-1")
     with ledger.writing("each node restarts", ON_HOST, conninfo):
         shell(restart)
         for node in NODES[1:]:
