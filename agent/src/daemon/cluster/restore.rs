@@ -98,7 +98,8 @@ async fn run_scripts_if_due(node: &ClusterContext) -> anyhow::Result<()> {
     run_blocking(node, move |settings| {
         init_scripts::run_scripts(settings, || {
             Ok(RestoreRecord::update(&settings.paths.state_dir, |it| {
-                it.system_identifier = system_identifier
+                it.system_identifier = system_identifier;
+                it.lacks_ranges = true;
             })?)
         })?;
         anyhow::Ok(server::restart(settings).map(drop)?)

@@ -1,10 +1,12 @@
 //! Gives this node another range of a sequence's values before its own one comes to an end, and reports ranges that overlap.
 
+use crate::config::WriteMode;
 use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::context::SchemaContext;
 use crate::daemon::state::periodic::Job;
 use crate::events::EventKind;
 use crate::postgres::SequenceCheck;
+use crate::restore::found::RestoreRecord;
 use pgaa_core::finding::{Finding, FindingCode, Health, Subject};
 use pgaa_core::observed::SequenceFacts;
 use pgaa_core::text::abbreviate_names;
@@ -23,10 +25,16 @@ const NAMED_MAX: usize = 3;
 
 pub(super) async fn run(node: &SchemaContext) {
     let (mut runner, mut checks) = (JOB.runner(node), Checks::default());
+    let mut is_first_done = false;
     // These have no range left, which `status` reports.
     let mut exhausted = BTreeSet::new();
     loop {
         runner.await_due().await;
+        if !is_first_done && let Err(error) = assign_first_ranges(node).await {
+            runner.finish(Err(error));
+            continue;
+        }
+        is_first_done = true;
         let is_idle = *node.server.watch_idle().borrow();
         let mut outcome = checks.run_if_due(node, is_idle).await;
         let mut names = nearly_exhausted(node);
@@ -50,6 +58,20 @@ pub(super) async fn run(node: &SchemaContext) {
         }
         runner.finish(outcome);
     }
+}
+
+/// A container's init scripts have created their sequences before there was a mesh.
+async fn assign_first_ranges(node: &SchemaContext) -> anyhow::Result<()> {
+    let state_dir = &node.settings.paths.state_dir;
+    if !RestoreRecord::read(state_dir)?.is_some_and(|it| it.lacks_ranges) {
+        return Ok(());
+    }
+    if node.settings.writes.mode != WriteMode::Home {
+        node.postgres.ddl.fix_sequences(&[], false).await?;
+    }
+    Ok(RestoreRecord::update(state_dir, |it| {
+        it.lacks_ranges = false
+    })?)
 }
 
 #[derive(Default)]

@@ -22,6 +22,9 @@ pub struct RestoreRecord {
     /// The root certificate that the new mesh continues, as the backup has it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sealed_root: Option<String>,
+    /// Have init scripts created sequences that are yet to get their ranges?
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_ranges: bool,
 }
 
 impl RestoreRecord {

@@ -88,6 +88,11 @@ fn a_mesh_that_writes_anywhere_survives_the_loss_of_its_majority() -> Result<()>
     play(false, &[(LoseTwo, 2)])
 }
 
+#[test]
+fn the_printed_user_data_restores_the_mesh_after_new_keys_and_a_move() -> Result<()> {
+    play(false, &[(RotateKeys, 0), (MoveBackups, 1), (LoseAll, 0)])
+}
+
 /// Each step has the machine that it concerns.
 fn play(has_one_writer: bool, steps: &[(Procedure, usize)]) -> Result<()> {
     play_with(0, String::new(), |yard| {
