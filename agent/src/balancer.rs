@@ -186,8 +186,9 @@ resolvers containers
     #[test]
     fn the_reference_configurations_are_generated() {
         let example = three_nodes(|it| format!("10.0.0.1{it}")).render(BalancerFile::Haproxy);
-        let compose = three_nodes(|it| format!("db{it}"))
-            .proxies(" resolvers containers resolve-prefer ipv4 resolve-opts allow-dup-ip init-addr none");
+        let compose = three_nodes(|it| format!("db{it}")).proxies(
+            " resolvers containers resolve-prefer ipv4 resolve-opts allow-dup-ip init-addr none",
+        );
         for (file, text) in [
             ("usr/share/doc/pgaa-agent/examples/haproxy.cfg", example),
             ("oci/haproxy.cfg", format!("{GLOBAL_OF_COMPOSE}\n{compose}")),

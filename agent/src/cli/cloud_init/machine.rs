@@ -164,7 +164,12 @@ fn read_ssh_keys(file: &Path) -> Result<Vec<String>, CommandFailure> {
     Ok(keys.into_iter().map(str::to_owned).collect())
 }
 
-/// cloud-init formats the device unless it has a file system. Without the device the machine boots, but PostgreSQL doesn't start.
+/// Formats the device `$0` if it has no signature at all. cloud-init's `fs_setup` asks udev instead, and overwrites a file
+/// system that udev doesn't know yet.
+const FORMAT_IF_BLANK: &str = "for i in $(seq 120); do test -b $0 || sleep 1; done; \
+    signatures=$(wipefs --noheadings $0) && { test -n \"$signatures\" || mkfs.ext4 -q $0; }";
+
+/// Without the device the machine boots, but PostgreSQL doesn't start.
 fn volume_sections(device: Option<&str>) -> Result<String, CommandFailure> {
     let Some(device) = device else {
         return Ok(String::new());
@@ -176,7 +181,7 @@ fn volume_sections(device: Option<&str>) -> Result<String, CommandFailure> {
         )));
     }
     Ok(format!(
-        "\nfs_setup:\n  - {{device: \"{device}\", partition: any, filesystem: ext4, overwrite: false}}\n\
+        "\nbootcmd:\n  - [cloud-init-per, instance, pgaa-volume, sh, -c, '{FORMAT_IF_BLANK}', \"{device}\"]\n\
          mounts:\n  - [\"{device}\", /var/lib/postgresql, auto, \"defaults,noatime,nofail\", \"0\", \"2\"]\n"
     ))
 }
