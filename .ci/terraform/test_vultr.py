@@ -113,7 +113,9 @@ class NewMesh(Deployment):
         self.before = dict(self.vultr.objects)
 
     def test_the_firewall_opens_only_what_is_needed(self):
-        self.apply(clients_from=["198.51.100.0/24"], balancers_from=["198.51.100.7/32"], monitoring_from=["192.0.2.9/32"])
+        self.apply(
+            clients_from=["198.51.100.0/24"], balancers_from=["198.51.100.7/32"], monitoring_from=["192.0.2.9/32"]
+        )
         rules = [it for it in self.vultr.objects.values() if "protocol" in it]
         opened = {(f"{it['subnet']}/{it['subnet_size']}", f"{it['port']}/{it['protocol']}") for it in rules}
         nodes = self.outputs()[0]["value"].values()

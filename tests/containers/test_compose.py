@@ -72,7 +72,9 @@ def test_one_container_is_used_like_the_official_image():
 )
 def test_the_official_images_habits_work(options, command):
     assert shell("podman run --rm localhost/pgaa psql --version").startswith("psql")
-    shell(f"podman run -d --name db {options} -e POSTGRES_USER=app -e POSTGRES_PASSWORD=secret localhost/pgaa {command}")
+    shell(
+        f"podman run -d --name db {options} -e POSTGRES_USER=app -e POSTGRES_PASSWORD=secret localhost/pgaa {command}"
+    )
     eventually(lambda: shell("podman exec db test -e /run/pgaa/agent.d && echo started"), 30)
     login = "psql postgresql://app:secret@127.0.0.1 -Atc 'show max_connections'"
     until_ready = f"until pg_isready -q -h 127.0.0.1 -U app; do sleep 0.1; done; {login}"

@@ -173,9 +173,11 @@ def test_a_mesh_needs_no_hand_on_a_pod(mode):
     client = "m4" if dead != "m4" else "m3"
     hosts = ",".join(get(f"service pgaa-node-{it}")["spec"]["clusterIP"] for it in range(3))
     direct = f"{conninfo()} host={hosts} target_session_attrs=read-write"
-    with load(ledger, "the home's machine dies with its proxy", client):
-        with ledger.writing("the same, with all hosts", [*HOSTS, "run", client], direct):
-            run(*HOSTS, "cut", dead)
+    with (
+        load(ledger, "the home's machine dies with its proxy", client),
+        ledger.writing("the same, with all hosts", [*HOSTS, "run", client], direct),
+    ):
+        run(*HOSTS, "cut", dead)
     with load(ledger, "its return", client):
         run(*HOSTS, "machine", dead[1:])
         await_mesh()

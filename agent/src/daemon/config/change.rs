@@ -61,13 +61,15 @@ pub(super) async fn apply_change(
                     .backup
                     .has_same_access(&next.settings.backup)
             {
-                difference += "\nChange [backup] in the user-data too: new machines restore from the repository that it names.";
+                difference += "\nChange [backup] in the user-data too, with pgaa-agent cloud-init current: new machines restore from the repository that it names.";
             }
         }
         if dry_run {
             return Ok(ActOutcome::done(difference));
         }
         let version = next.version;
+        // Otherwise this agent could restart for the new version before it has answered.
+        let _busy = node.config.busy.try_lock();
         if membership::change_config(&node.for_cluster, next).await? {
             node.config.woken.notify_one();
             return Ok(ActOutcome::done(difference).with_json(version.into()));
