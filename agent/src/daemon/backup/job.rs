@@ -170,8 +170,15 @@ impl BackupKeeper {
 
     /// Requests a full backup if the settings name another repository than before. Returns whether they do.
     fn follow_location(&mut self) -> bool {
-        if self.held.location.is_none() || self.held.ownership.claim.is_none() {
+        if self.held.location.is_none() {
             self.store_location();
+        } else if self.held.ownership.claim.is_none() && self.held.location != self.location() {
+            // A former owner that still archives has no stanza in the new repository, so it starts over.
+            self.store_memory(BackupMemory {
+                location: self.location(),
+                archiving: self.held.archiving.after_end(self.archived_until()),
+                ..self.held.clone()
+            });
         }
         let has_moved = self.held.location != self.location();
         if has_moved && self.pace.requested.is_none() {
