@@ -33,7 +33,7 @@ pub(super) fn describe_connection(node: &ClusterContext) -> anyhow::Result<ActOu
     let file = format!("{}-root.crt", roster.decree.cluster_name);
     let uri = format!(
         "postgresql://{owner}{}/{}?sslmode=verify-full&sslrootcert={file}&target_session_attrs=read-write\
-         &connect_timeout=2&tcp_user_timeout=2000",
+         &connect_timeout=2&tcp_user_timeout=2000&keepalives_idle=1&keepalives_interval=1",
         hosts.join(","),
         percent_encode(&settings.policy.database)
     );

@@ -16,7 +16,7 @@
 {{- range .Values.sites }}{{ range . }}{{ $hosts = contains ":" . | ternary (printf "[%s]" .) . | append $hosts }}{{ end }}{{ else }}
 {{- range include "pgaa.replicas" . | int | until }}{{ $hosts = printf "%s-node-%d.%s.svc" $name . $.Release.Namespace | append $hosts }}{{ end }}
 {{- end }}
-{{- $direct := print ($uri | replace (printf "@%s:5432/" $host) (printf "@%s/" (join "," $hosts))) "&target_session_attrs=read-write&tcp_user_timeout=2000" }}
+{{- $direct := print ($uri | replace (printf "@%s:5432/" $host) (printf "@%s/" (join "," $hosts))) "&target_session_attrs=read-write&tcp_user_timeout=2000&keepalives_idle=1&keepalives_interval=1" }}
 {{- $app := dict "host" $host "port" "5432" "dbname" .Values.database "username" .Values.user "password" $password "uri" $uri "uri_all_hosts" $direct }}
 {{- range $suffix, $data := dict "token" (dict "token" $token) "app" $app }}
 ---
