@@ -31,10 +31,10 @@ const TICK: Duration = Duration::from_millis(100);
 /// reinstalled.
 const TICK_OF_A_MEMBER: Duration = Duration::from_secs(5);
 
-/// The interval at which changeable seeds are resolved,
+/// The interval at which changeable seeds are resolved.
 const RESOLVE_PERIOD: Duration = Duration::from_secs(5);
 
-/// and the same interval for a member.
+/// The same interval for a member.
 const RESOLVE_PERIOD_OF_A_MEMBER: Duration = Duration::from_secs(60);
 
 /// The interval between two attempts to enrol.
