@@ -39,6 +39,11 @@ pub(super) async fn run(node: &SchemaContext) {
 }
 
 async fn settle_invalid(node: &SchemaContext) -> Result<(), SqlError> {
+    let home = node.status().home;
+    // Nobody else can drop them there.
+    if home.mesh.is_some() && home.is_reader(node.id()) {
+        node.postgres.ddl.drop_index_copies().await?;
+    }
     for name in node.postgres.ddl.disable_abandoned_indexes().await? {
         let text = format!(
             "the unique index {name} is invalid, and is no longer enforced, because it could refuse other nodes' \

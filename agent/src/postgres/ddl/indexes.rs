@@ -101,6 +101,15 @@ impl Ddl {
         rows.iter().map(|row| scalar(sql.name, row)).collect()
     }
 
+    /// Drops the invalid copies that an interrupted `REINDEX CONCURRENTLY` has left.
+    pub async fn drop_index_copies(&self) -> Result<(), SqlError> {
+        self.pool
+            .pooled(Purpose::Long)
+            .rows(&sql!("index_copies_drop"), &[])
+            .await
+            .map(drop)
+    }
+
     /// Tells the other nodes of indexes whose build has failed here, or that have become valid since.
     pub async fn publish_index_states(&self) -> Result<(), SqlError> {
         self.pool

@@ -2,10 +2,12 @@
 
 use super::{await_row, play_on};
 use crate::ASSEMBLY_MAX;
+use crate::home::HOME_MODE;
 use crate::keyless::await_ok;
 use anyhow::{Context, Result, ensure};
 use pgaa_harness::answers::await_answer;
 use pgaa_harness::node::Node;
+use pgaa_harness::scenario::play_unstarted;
 use pgaa_harness::session::{Session, sqlstate};
 use std::thread;
 
@@ -102,4 +104,29 @@ fn an_index_is_invalid_everywhere_and_any_node_completes_or_drops_it() -> Result
             await_ok(cluster, &all)
         },
     )
+}
+
+#[test]
+fn a_node_that_only_reads_loses_the_copies_of_an_interrupted_reindex() -> Result<()> {
+    play_unstarted(3, |cluster| {
+        let all @ [home, reader, _] = crate::spool::start(cluster, HOME_MODE)?;
+        home.application_sql(
+            "create table note (id int primary key, mail text); insert into note values (1, 'a');
+            create index by_mail on note (mail); create index mine_ccnew on note (mail)",
+        )?;
+        cluster.await_schema(home)?;
+        interrupt(reader, "table note", "reindex index concurrently by_mail")?;
+        await_answer(cluster, &all, INDEXES, "by_mail|t mine_ccnew|t")?;
+
+        // The rewrite makes the copies valid before the agent has seen them.
+        reader.stop_agent()?;
+        interrupt(reader, "table note", "reindex table concurrently note")?;
+        home.application_sql(
+            "alter table note alter mail type varchar(9); insert into note values (2, 'b')",
+        )?;
+        await_answer(cluster, &all, "table note order by id", "1|a 2|b")?;
+        reader.start_agent()?;
+        await_answer(cluster, &all, INDEXES, "by_mail|t mine_ccnew|t")?;
+        await_ok(cluster, &all)
+    })
 }

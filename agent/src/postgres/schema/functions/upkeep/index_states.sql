@@ -42,9 +42,13 @@ BEGIN
 END
 $function$;
 
--- The agent calls it. REINDEX CONCURRENTLY is a node's own maintenance, so its copies are sent only if they become valid.
+-- The agent calls it. REINDEX CONCURRENTLY is a node's own maintenance, so its copies are sent only if they become valid, and their
+-- original is gone.
 CREATE OR REPLACE FUNCTION pgaa.settle_index_states() RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
+    PERFORM pgaa.drop_invalid_index(c.oid)
+       FROM pg_catalog.pg_class AS c
+      WHERE CASE WHEN c.relkind = 'i' AND pg_catalog.strpos(c.relname, '_cc') > 0 THEN pgaa.is_redundant_copy(c.oid) END;
     INSERT INTO pgaa.invalid_index (relation, name)
     SELECT x.indrelid, c.relname
       FROM pg_catalog.pg_index AS x

@@ -1,4 +1,4 @@
--- What a failed CREATE INDEX CONCURRENTLY leaves behind.
+-- What a failed CREATE INDEX CONCURRENTLY or REINDEX CONCURRENTLY leaves behind.
 
 -- Does a session hold the lock that a concurrent build has?
 CREATE OR REPLACE FUNCTION pgaa.may_build_index(indexed oid) RETURNS boolean LANGUAGE plpgsql AS $function$
@@ -28,7 +28,40 @@ EXCEPTION WHEN lock_not_available OR undefined_table OR invalid_schema_name THEN
 END
 $function$;
 
--- Drops such an index on this node, and returns the statement; else NULL.
+-- Has REINDEX CONCURRENTLY made this index, and does nothing use it? If a user has chosen such a name, it is in the log.
+CREATE OR REPLACE FUNCTION pgaa.is_index_copy(index oid) RETURNS boolean LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+    RETURN EXISTS (SELECT FROM pg_catalog.pg_index AS x
+                     JOIN pg_catalog.pg_class AS c ON c.oid = x.indexrelid
+                    WHERE x.indexrelid = index AND c.relname ~ '_cc(new|old)[0-9]*$' AND c.relpersistence <> 't'
+                      AND c.relnamespace <> ALL ('{pg_toast, pgaa, pglogical}'::regnamespace[])
+                      AND NOT (x.indisreplident OR x.indisclustered OR c.relispartition)
+                      AND NOT EXISTS (SELECT FROM pg_catalog.pg_constraint AS k WHERE k.conindid = index)
+                      AND NOT EXISTS (SELECT FROM pgaa.schema_change AS s
+                                       WHERE pg_catalog.strpos(pg_catalog.lower(s.statement), pg_catalog.lower(c.relname)) > 0));
+END
+$function$;
+
+-- Has a rewrite or REINDEX made such a copy valid beside its original? No other node has it.
+CREATE OR REPLACE FUNCTION pgaa.is_redundant_copy(index oid) RETURNS boolean
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '200ms' AS $function$
+BEGIN
+    IF NOT pgaa.is_index_copy(index) THEN
+        RETURN false;
+    END IF;
+    RETURN EXISTS (SELECT FROM pg_catalog.pg_index AS x
+                     JOIN pg_catalog.pg_index AS original USING (indrelid, indisunique, indisvalid)
+                    WHERE x.indexrelid = index AND x.indisvalid
+                      -- The functions must not run for the indexes of other tables.
+                      AND CASE WHEN original.indrelid = x.indrelid AND NOT pgaa.is_index_copy(original.indexrelid) THEN
+                              pg_catalog.substring(pg_catalog.pg_get_indexdef(original.indexrelid), ' USING .*')
+                              = pg_catalog.substring(pg_catalog.pg_get_indexdef(index), ' USING .*') END);
+EXCEPTION WHEN lock_not_available THEN
+    RETURN false;
+END
+$function$;
+
+-- Drops an abandoned index or a redundant copy on this node, and returns the statement; else NULL.
 CREATE OR REPLACE FUNCTION pgaa.drop_invalid_index(index oid) RETURNS text
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '200ms' SET session_replication_role = replica AS $function$
 DECLARE
@@ -40,7 +73,7 @@ BEGIN
                  JOIN pg_catalog.pg_index AS x ON x.indrelid = l.relation AND x.indexrelid = index
                 WHERE a.datname = pg_catalog.current_database() AND a.xact_start < pg_catalog.now() - interval '2 s') THEN
         RETURN NULL;
-    ELSIF pgaa.lock_abandoned_index(index) THEN
+    ELSIF pgaa.is_redundant_copy(index) OR pgaa.lock_abandoned_index(index) THEN
         statement := pg_catalog.format('DROP INDEX %s', index::regclass);
         EXECUTE statement;
     END IF;
