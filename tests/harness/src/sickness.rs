@@ -156,8 +156,19 @@ fn while_busy(node: &Node, work: impl FnOnce() -> Result<()>) -> Result<()> {
             .map(drop)
     })?;
     let _limit = Limit::processor(node, 50)?;
-    // The agent weighs as much as all readers together, as `CPUWeight` in its unit makes it.
-    for thread in std::fs::read_dir(format!("/proc/{}/task", node.agent_pid()?))? {
+    // Patroni's nodes have no agent.
+    node.agent_pid().map_or(Ok(()), raise_priority)?;
+    thread::scope(|scope| {
+        for reader in readers {
+            scope.spawn(move || reader.for_long_statements().query(REPORT));
+        }
+        work().and(node.sql("select pg_terminate_backend(pid) from pg_stat_activity where application_name = 'report'").map(drop))
+    })
+}
+
+/// The agent weighs as much as all readers together, as `CPUWeight` in its unit makes it.
+fn raise_priority(agent: u32) -> Result<()> {
+    for thread in std::fs::read_dir(format!("/proc/{agent}/task"))? {
         // It may have ended.
         let _ = call(
             "renice",
@@ -169,10 +180,5 @@ fn while_busy(node: &Node, work: impl FnOnce() -> Result<()>) -> Result<()> {
             ],
         );
     }
-    thread::scope(|scope| {
-        for reader in readers {
-            scope.spawn(move || reader.for_long_statements().query(REPORT));
-        }
-        work().and(node.sql("select pg_terminate_backend(pid) from pg_stat_activity where application_name = 'report'").map(drop))
-    })
+    Ok(())
 }
