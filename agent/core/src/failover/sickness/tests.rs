@@ -1,0 +1,132 @@
+//! Verdicts on sequences of probes.
+
+use super::*;
+use uuid::Uuid;
+
+const NODES: [NodeId; 3] = [
+    NodeId(Uuid::from_u128(1)),
+    NodeId(Uuid::from_u128(2)),
+    NodeId(Uuid::from_u128(3)),
+];
+const HANGS: u64 = u64::MAX;
+
+/// The first node's view, with the time and the home.
+struct Story(ServerHealth, Mono, usize);
+
+impl Story {
+    fn new() -> Story {
+        let mut story = Story(
+            ServerHealth::new(NODES[0], Duration::from_secs(3)),
+            Mono(0),
+            1,
+        );
+        assert_eq!(story.run(5, [1, 1, 1], 0), None);
+        story
+    }
+
+    /// Returns the home's sickness.
+    fn run(&mut self, seconds: u64, flushes_ms: [u64; 3], bytes_per_ms: u64) -> Option<Sickness> {
+        let Story(health, now, home) = self;
+        for _ in 0..seconds {
+            now.0 += 1000;
+            for (node, ms) in NODES.into_iter().zip(flushes_ms) {
+                health.note_step(node, Sickness::Disk, *now);
+                if ms != HANGS {
+                    health.note_sample(
+                        node,
+                        Sample {
+                            flush: Duration::from_millis(ms),
+                            wal: now.0 * bytes_per_ms,
+                            commit: Duration::from_millis(ms),
+                            is_copied: true,
+                            ..Sample::default()
+                        },
+                        *now,
+                    );
+                }
+            }
+            health.review(Some(NODES[*home]), *now);
+        }
+        health.sickness(NODES[*home], *now).map(|it| it.0)
+    }
+}
+
+#[test]
+fn a_stall_counts_only_while_another_server_is_well() {
+    let mut story = Story::new();
+    assert_eq!(story.run(20, [HANGS; 3], 0), None);
+    assert_eq!(story.run(3, [1, HANGS, 1], 0), None);
+    assert_eq!(story.run(1, [1, HANGS, 1], 0), Some(Sickness::Disk));
+    assert_eq!(story.run(1, [1, 1, 1], 0), None);
+    assert!(story.0.was_sick(NODES[1], story.1));
+}
+
+#[test]
+fn a_disk_is_slow_only_without_a_bulk_job_and_beside_fast_ones() {
+    assert_eq!(Story::new().run(100, [1, 300, 1], 20_000), None);
+    assert_eq!(Story::new().run(100, [200, 300, 200], 0), None);
+    assert_eq!(Story::new().run(25, [1, 300, 1], 0), None);
+    assert_eq!(Story::new().run(45, [1, 300, 1], 0), Some(Sickness::Slow));
+}
+
+/// The first node's verdict on itself after 40 s of these samples, while its probes spend so long on the links to the others.
+fn own_verdict(links_ms: [u64; 2], own: impl Fn(u64) -> Sample) -> Option<Sickness> {
+    let Story(mut health, mut now, _) = Story::new();
+    for second in 0..40 {
+        now.0 += 1000;
+        for (node, ms) in NODES[1..].iter().zip(links_ms) {
+            health.note_step(*node, Sickness::Disk, Mono(now.0 - ms));
+            health.note_sample(*node, Sample::default(), now);
+        }
+        health.note_sample(NODES[0], own(second), now);
+    }
+    health.sickness(NODES[0], now).map(|it| it.0)
+}
+
+#[test]
+fn late_copies_count_only_if_this_node_is_at_fault() {
+    let late = Sample {
+        commit: Duration::from_millis(500),
+        ..Sample::default()
+    };
+    assert_eq!(own_verdict([0, 400], |_| late), None);
+    assert_eq!(own_verdict([400, 400], |_| late), Some(Sickness::Slow));
+    assert_eq!(
+        own_verdict([400, 400], |_| Sample {
+            is_busy: true,
+            ..late
+        }),
+        None
+    );
+    assert_eq!(
+        own_verdict([0, 0], |second| Sample {
+            senders: Some(second.cast_signed()),
+            ..late
+        }),
+        None
+    );
+    assert_eq!(
+        own_verdict([0, 0], |_| Sample {
+            senders: Some(1),
+            ..late
+        }),
+        Some(Sickness::Senders)
+    );
+}
+
+#[test]
+fn a_server_that_answers_late_gets_longer_for_its_flush() {
+    let mut story = Story::new();
+    story.0.note_step(NODES[1], Sickness::Silent, story.1);
+    assert_eq!(story.run(14, [1, HANGS, 1], 0), None);
+    assert_eq!(story.run(1, [1, HANGS, 1], 0), Some(Sickness::Disk));
+}
+
+#[test]
+fn trouble_that_follows_the_home_moves_it_later() {
+    let mut story = Story::new();
+    assert_eq!(story.run(4, [1, HANGS, 1], 0), Some(Sickness::Disk));
+    story.2 = 2;
+    assert_eq!(story.run(6, [1, 1, HANGS], 0), None);
+    assert_eq!(story.run(1, [1, 1, HANGS], 0), Some(Sickness::Disk));
+}
