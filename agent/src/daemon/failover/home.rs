@@ -58,6 +58,17 @@ impl HomeElection {
             .failover
             .answers
             .recent(node.clocks.mono(), pace.answer_age_max);
+        // Its own agent may be unable to say so. Only a third server shows which end of a slow link is at fault.
+        let has_third = roster
+            .members()
+            .iter()
+            .filter(|id| **id != inputs.me && answering.contains(id))
+            .count()
+            > 1;
+        let is_sick = |id| {
+            sickness_of(node, id)
+                .is_some_and(|it| it == Sickness::Disk || it == Sickness::Slow && has_third)
+        };
         let member = |id: NodeId, claim: fn(&HomeAnnouncement) -> u64| {
             let record = roster.record(id);
             let reachable = id == inputs.me || (answering.contains(&id) && heard.contains(&id));
@@ -67,10 +78,7 @@ impl HomeElection {
                 reachable,
                 writable: match (id == inputs.me, reachable) {
                     (true, _) => own_writability(inputs, able),
-                    // Its agent may be unable to say so.
-                    (false, true) if sickness_of(node, id) == Some(Sickness::Disk) => {
-                        Writable::Silent
-                    }
+                    (false, true) if is_sick(id) => Writable::Silent,
                     (false, true) => record.map_or(Writable::Silent, writability_of),
                     (false, false) => Writable::Silent,
                 },

@@ -26,6 +26,9 @@ const NEIGHBOURS: usize = 2;
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 const FLUSH_MAX: Duration = Duration::from_secs(60);
 
+/// For a server that has been answering late. A new session would take even longer there.
+const LATE_ANSWER_MAX: Duration = Duration::from_secs(15);
+
 /// A restart or upgrade of an agent takes less.
 const AGENT_DOWN_MAX: Duration = Duration::from_secs(15);
 
@@ -93,7 +96,12 @@ async fn probe_repeatedly(node: Arc<FailoverContext>, member: NodeId) {
             health.lock().note_step(member, next, node.clocks.mono());
         };
         let expiry = async {
-            if timeout(ANSWER_MAX, steps.wait_for(|it| *it == Sickness::Disk))
+            let answer_max = if health.lock().needs_usage(member) {
+                LATE_ANSWER_MAX
+            } else {
+                ANSWER_MAX
+            };
+            if timeout(answer_max, steps.wait_for(|it| *it == Sickness::Disk))
                 .await
                 .is_ok()
             {
@@ -107,6 +115,7 @@ async fn probe_repeatedly(node: Arc<FailoverContext>, member: NodeId) {
         match outcome {
             Ok((kept, sample)) => {
                 connection = Some(kept);
+                log::trace!("the probe of {member}: {sample:?}");
                 health
                     .lock()
                     .note_sample(member, sample, node.clocks.mono());
@@ -154,7 +163,8 @@ async fn probe(
         }
         None => HomeConnection::open(&providers::member_server(node, member)?).await?,
     };
-    let sample = connection.probe(on_step).await?;
+    let with_usage = node.failover.health.lock().needs_usage(member);
+    let sample = connection.probe(with_usage, on_step).await?;
     Ok((connection, sample))
 }
 

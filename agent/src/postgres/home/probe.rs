@@ -1,9 +1,8 @@
 //! Probes a server, local or not, along the path of a commit. It takes no lock and no transaction ID.
 
 use super::HomeConnection;
-use crate::postgres::client::session::sql;
 use crate::postgres::source::SourceError;
-use pgaa_core::failover::sickness::{Sample, Sickness};
+use pgaa_core::failover::sickness::{Sample, ServerUsage, Sickness};
 use std::time::Duration;
 
 /// More than a jumbo frame.
@@ -11,13 +10,19 @@ const LARGE_BYTES: usize = 9_200;
 
 impl HomeConnection {
     /// Calls `on_step` with what is wrong if the step that begins doesn't end.
-    pub async fn probe(&mut self, on_step: impl Fn(Sickness)) -> Result<Sample, SourceError> {
+    pub async fn probe(
+        &mut self,
+        with_usage: bool,
+        on_step: impl Fn(Sickness),
+    ) -> Result<Sample, SourceError> {
         self.value("SELECT 1").await?;
         on_step(Sickness::Link);
         self.value(&format!("SELECT '{:LARGE_BYTES$}'", "")).await?;
         on_step(Sickness::Disk);
-        let found = self.value(sql!("probe").text).await?;
-        let Ok((flush_us, commit_us, is_copied, wal, senders, is_busy)) =
+        let found = self
+            .value(&format!("SELECT pgaa.probe_commit({with_usage})"))
+            .await?;
+        let Ok((flush_us, commit_us, is_copied, wal, senders, is_busy, usage)) =
             serde_json::from_str(&found)
         else {
             return Err(SourceError::Unexpected {
@@ -32,6 +37,10 @@ impl HomeConnection {
             wal,
             senders,
             is_busy,
+            usage: Option::map(usage, |(processor_ms, network_bytes)| ServerUsage {
+                processor_ms,
+                network_bytes,
+            }),
         })
     }
 }

@@ -46,6 +46,7 @@ const FILES: &[Sql] = files![
     "sequences/highest_value",
     "upkeep/module_state",
     "home/lease",
+    "home/probe",
     "home/mode",
     "sequences/positions",
     "home/sequences",

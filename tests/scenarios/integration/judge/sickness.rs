@@ -68,17 +68,26 @@ fn run(cluster: &Cluster, fault: Fault, is_home: bool) -> Result<()> {
             .map(drop)
     };
     let meanwhile = || {
-        if is_home && matches!(fault, Fault::SlowDisk) {
-            cluster.eventually(seconds(60), "the home moves", |_| {
-                healthy
-                    .iter()
-                    .find_map(|it| {
-                        it.application_sql("insert into blocker default values")
-                            .ok()
-                    })
-                    .context("not yet")
-                    .map(drop)
-            })?;
+        if is_home
+            && matches!(
+                fault,
+                Fault::SlowDisk | Fault::SlowProcessor | Fault::LossyLink
+            )
+        {
+            cluster.eventually(
+                seconds(if fault == Fault::SlowDisk { 60 } else { 120 }),
+                "the home moves",
+                |_| {
+                    healthy
+                        .iter()
+                        .find_map(|it| {
+                            it.application_sql("insert into blocker default values")
+                                .ok()
+                        })
+                        .context("not yet")
+                        .map(drop)
+                },
+            )?;
         }
         if !fault.is_stall() {
             // Longer than a stall may last.

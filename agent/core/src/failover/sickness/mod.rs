@@ -1,9 +1,14 @@
 //! Tells a sick server from a busy one, by the probes that this node sends to the members' servers and to its own: see
 //! `docs/design/sick-nodes.md`.
 
+mod latency;
+
+pub use latency::ServerUsage;
+
 use crate::finding::{Finding, FindingCode, Health, Subject};
 use crate::ids::NodeId;
 use crate::time::Mono;
+use latency::Latency;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -27,7 +32,10 @@ const STARVED_FACTOR: u32 = 5;
 
 /// How long a server may be slow. Other nodes wait longer, so that a home can hand over by itself.
 const SLOW_OWN_MAX: Duration = Duration::from_secs(30);
-const SLOW_OTHER_MAX: Duration = Duration::from_secs(40);
+const SLOW_OTHER_MAX: Duration = Duration::from_secs(33);
+
+/// One late probe counts for at most so long, because a partition may have delayed it.
+const LATE_GAP_MAX: Duration = Duration::from_secs(15);
 
 /// How long a sickness counts against a candidate, and a home's doubles the limits for its successors.
 const REMEMBERED: Duration = Duration::from_secs(600);
@@ -90,6 +98,8 @@ pub struct Sample {
     pub senders: Option<i64>,
     /// Do long statements of applications explain a slow commit?
     pub is_busy: bool,
+    /// Read only if [`ServerHealth::needs_usage`].
+    pub usage: Option<ServerUsage>,
 }
 
 #[derive(Debug, Default)]
@@ -102,8 +112,7 @@ struct Probes {
     uncopied_since: Option<Mono>,
     starved_at: Option<Mono>,
     senders_still_since: Option<Mono>,
-    /// The time that the last probe has spent on the link, and the shortest such time, which distance explains.
-    link: Option<(Duration, Duration)>,
+    latency: Latency,
     /// Rises while commits are slow, and falls while they aren't.
     slow_for: Duration,
     sick_at: Option<Mono>,
@@ -139,8 +148,9 @@ impl ServerHealth {
         let (furthest, since) = probes.pending.get_or_insert((step, now));
         if step > *furthest
             && probes
-                .link
-                .is_some_and(|(_, shortest)| now.since(*since) > shortest + SLOW_FLUSH * 3)
+                .latency
+                .shortest
+                .is_some_and(|shortest| now.since(*since) > shortest + SLOW_FLUSH * 3)
         {
             probes.starved_at = Some(now);
         }
@@ -170,16 +180,15 @@ impl ServerHealth {
         } else {
             sample.flush
         };
+        let others_delay = self.others_delay(node);
         let probes = self.servers.entry(node).or_default();
         let (before, at) = probes.last.replace((sample, now)).unwrap_or((sample, now));
         let gap = now.since(at);
         let began = probes.pending.take().map_or(now, |(_, since)| since);
         probes.starved_at = sample.is_busy.then_some(now).or(probes.starved_at);
-        let link = now.since(began).saturating_sub(sample.commit);
-        probes.link = Some((
-            link,
-            probes.link.map_or(link, |(_, shortest)| shortest.min(link)),
-        ));
+        probes
+            .latency
+            .note(now.since(began).saturating_sub(sample.commit));
         probes.uncopied_since = probes
             .uncopied_since
             .or(Some(began))
@@ -195,12 +204,29 @@ impl ServerHealth {
         let is_busy = sample.is_busy
             || u128::from(sample.wal.saturating_sub(before.wal) / BUSY_BYTES_PER_MS)
                 > gap.as_millis();
-        probes.slow_for =
-            if !is_busy && usual.is_some_and(|it| own_delay >= SLOW_FLUSH.max(it * SLOW_FACTOR)) {
-                (probes.slow_for + gap.min(GAP_MAX)).min(slow_max)
-            } else {
-                probes.slow_for.saturating_sub(gap)
-            };
+        let is_light = |(usage, earlier)| !ServerUsage::is_heavy_since(usage, earlier, gap);
+        let answers_late = others_delay.is_some_and(|it| probes.latency.is_far_above(it))
+            && sample.usage.zip(before.usage).is_some_and(is_light);
+        let commits_late = usual.is_some_and(|it| own_delay >= SLOW_FLUSH.max(it * SLOW_FACTOR));
+        probes.slow_for = if !is_busy && (answers_late || commits_late) {
+            let gap_max = if answers_late { LATE_GAP_MAX } else { GAP_MAX };
+            (probes.slow_for + gap.min(gap_max)).min(slow_max)
+        } else {
+            probes.slow_for.saturating_sub(gap)
+        };
+    }
+
+    /// How late the worst of the other servers answers. If this node's own link or processors are at fault, they all do.
+    fn others_delay(&self, node: NodeId) -> Option<Duration> {
+        let others = self.servers.iter().filter(|(other, _)| **other != node);
+        others.map(|(_, it)| it.latency.frequent_delay()).max()
+    }
+
+    /// Must the next probe read the server's usage? That costs it a file read for each process.
+    #[must_use]
+    pub fn needs_usage(&self, node: NodeId) -> bool {
+        let probes = self.servers.get(&node);
+        probes.is_some_and(|it| it.latency.was_late_recently())
     }
 
     /// The unusual delay that the links to all other servers have in common. One link alone doesn't tell which end is at fault.
@@ -208,7 +234,7 @@ impl ServerHealth {
         let others = self.servers.iter().filter(|(node, _)| **node != self.me);
         let delays: Vec<Duration> = others
             .filter_map(|(_, it)| {
-                let (last, shortest) = it.link?;
+                let (last, shortest) = it.latency.last().zip(it.latency.shortest)?;
                 let waited = it
                     .pending
                     .filter(|(step, _)| *step <= Sickness::Link)
@@ -297,6 +323,10 @@ impl ServerHealth {
             (probes.slow_for >= slow_max * patience).then_some((Sickness::Slow, probes.slow_for));
         stall
             .map(|(sickness, since)| (sickness, now.since(since)))
+            // A slow server can be silent for seconds, and still have its lease renewed.
+            .filter(|(sickness, time)| {
+                *sickness != Sickness::Silent || slow.is_none() || *time > LATE_GAP_MAX
+            })
             .or(slow)
     }
 
@@ -366,10 +396,15 @@ impl ServerHealth {
                 format!("{name}'s WAL senders have stood still for {seconds} s"),
                 "pgaa-agent node restart",
             ),
-            Sickness::Slow if self.flush_time(node, now)? < SLOW_FLUSH => (
-                format!("{name}'s commits are far slower than those of the others"),
-                "check its network link, its processors and its volume",
-            ),
+            Sickness::Slow
+                if self.flush_time(node, now)? < SLOW_FLUSH
+                    || self.servers.get(&node)?.latency.frequent_delay() >= SLOW_FLUSH =>
+            {
+                (
+                    format!("{name}'s commits are far slower than those of the others"),
+                    "check its network link, its processors and its volume",
+                )
+            }
             Sickness::Slow => (
                 format!(
                     "{name}'s disk is far slower than the others: a flush takes {} ms",

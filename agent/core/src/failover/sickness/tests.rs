@@ -130,3 +130,64 @@ fn trouble_that_follows_the_home_moves_it_later() {
     assert_eq!(story.run(6, [1, 1, HANGS], 0), None);
     assert_eq!(story.run(1, [1, 1, HANGS], 0), Some(Sickness::Disk));
 }
+
+/// The first node's verdict on the home after so many rounds of probes. `delays_ms` gives each server's latency in a round.
+fn verdict_on_latency(
+    rounds: u64,
+    per_second: ServerUsage,
+    delays_ms: impl Fn(u64) -> [u64; 3],
+) -> Option<Sickness> {
+    let Story(mut health, mut now, home) = Story::new();
+    for round in 0..rounds {
+        now.0 += 1000 + delays_ms(round)[home] / 1000 * 1000;
+        for (node, ms) in NODES.into_iter().zip(delays_ms(round)) {
+            let usage = health.needs_usage(node).then_some(ServerUsage {
+                processor_ms: per_second.processor_ms * now.0 / 1000,
+                network_bytes: per_second.network_bytes * now.0 / 1000,
+            });
+            health.note_step(node, Sickness::Disk, Mono(now.0 - ms));
+            health.note_sample(
+                node,
+                Sample {
+                    usage,
+                    ..Sample::default()
+                },
+                now,
+            );
+        }
+    }
+    health.sickness(NODES[home], now).map(|it| it.0)
+}
+
+const LIGHT: ServerUsage = ServerUsage {
+    processor_ms: 50,
+    network_bytes: 500_000,
+};
+
+#[test]
+fn a_server_that_often_answers_late_is_slow() {
+    let lossy = |round| [0, if round % 3 == 0 { 200 } else { 0 }, 0];
+    assert_eq!(verdict_on_latency(25, LIGHT, lossy), None);
+    assert_eq!(verdict_on_latency(40, LIGHT, lossy), Some(Sickness::Slow));
+    assert_eq!(
+        verdict_on_latency(8, LIGHT, |_| [0, 6000, 0]),
+        Some(Sickness::Slow)
+    );
+}
+
+#[test]
+fn late_answers_are_excused_by_load_by_rarity_and_by_the_observer() {
+    let computing = ServerUsage {
+        processor_ms: 500,
+        ..LIGHT
+    };
+    let sending = ServerUsage {
+        network_bytes: 50_000_000,
+        ..LIGHT
+    };
+    assert_eq!(verdict_on_latency(99, computing, |_| [0, 900, 0]), None);
+    assert_eq!(verdict_on_latency(99, sending, |_| [0, 900, 0]), None);
+    assert_eq!(verdict_on_latency(99, LIGHT, |_| [0, 900, 200]), None);
+    let rare = |round| [0, if round % 10 == 0 { 900 } else { 0 }, 0];
+    assert_eq!(verdict_on_latency(99, LIGHT, rare), None);
+}

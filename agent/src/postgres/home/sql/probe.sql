@@ -1,2 +1,0 @@
--- See pgaa.probe_commit().
-SELECT pgaa.probe_commit()
