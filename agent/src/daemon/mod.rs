@@ -388,7 +388,7 @@ fn spawn_member_tasks(tasks: &mut Tasks, node: &DaemonContext) {
 
 /// A witness runs only the tasks that need no server.
 fn runs_here(node: &DaemonContext, task: &str) -> bool {
-    const OF_A_WITNESS: [&str; 14] = [
+    const OF_A_WITNESS: [&str; 15] = [
         "address",
         "answers",
         "clocks",
@@ -401,6 +401,7 @@ fn runs_here(node: &DaemonContext, task: &str) -> bool {
         "leases",
         "membership",
         "roster",
+        "sickness",
         "trust",
         "vouch",
     ];

@@ -7,7 +7,9 @@ use pgaa_core::cluster::state::NodeState;
 use pgaa_harness::answers::await_answer;
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::node::{Node, NodeConfig};
+use pgaa_harness::power::Machine;
 use pgaa_harness::scenario::play_unstarted;
+use pgaa_harness::sickness::Fault;
 use pgaa_harness::sites::across;
 use std::thread::sleep;
 
@@ -59,6 +61,21 @@ fn found<'a>(cluster: &Cluster, [a, b, witness]: [&'a Node; 3]) -> Result<(&'a N
     Ok((home, others(&[a, b], home)[0]))
 }
 
+/// Waits until the witness knows that the home no longer commits alone.
+fn await_copies(cluster: &Cluster, home: &Node) -> Result<()> {
+    cluster.eventually(RECOVERY_MAX, "commits have copies", |_| {
+        let report = home.status()?;
+        ensure!(
+            report.findings.iter().all(|it| it.code == "clock"),
+            "{:?}",
+            report.findings
+        );
+        Ok(())
+    })?;
+    sleep(seconds(3));
+    Ok(())
+}
+
 #[test]
 fn a_site_is_lost_and_the_other_writes_migrates_and_replaces_it() -> Result<()> {
     across(&[0, 1, 2, 0], || {
@@ -94,6 +111,25 @@ fn a_site_is_lost_and_the_other_writes_migrates_and_replaces_it() -> Result<()> 
 }
 
 #[test]
+fn the_witness_helps_to_replace_a_home_whose_disk_hangs() -> Result<()> {
+    play_unstarted(3, |cluster| {
+        let nodes @ [a, b, _] = cluster.each()?;
+        let machines = [Machine::new(a)?, Machine::new(b)?];
+        let (home, other) = found(cluster, nodes)?;
+        await_copies(cluster, home)?;
+        home.application_sql("insert into ticket (note) values ('copied')")?;
+        let machine = &machines[usize::from(home.name() == b.name())];
+        Fault::HungDisk.during(cluster, machine, || {
+            await_home(cluster, &[other])?;
+            other
+                .application_sql("insert into ticket (note) values ('next')")
+                .map(drop)
+        })?;
+        await_answer(cluster, &[a, b], TICKETS, "first,copied,next")
+    })
+}
+
+#[test]
 fn a_server_that_is_behind_is_not_elected_before_it_has_caught_up() -> Result<()> {
     play_unstarted(3, |cluster| {
         let nodes = cluster.each()?;
@@ -117,16 +153,7 @@ fn a_server_that_is_behind_is_not_elected_before_it_has_caught_up() -> Result<()
         await_whole(cluster, &[home, behind], nodes[2])?;
         let home = await_home(cluster, &[home, behind])?;
         let next = others(&nodes[..2], home)[0];
-        cluster.eventually(RECOVERY_MAX, "commits have copies again", |_| {
-            let report = home.status()?;
-            ensure!(
-                report.findings.iter().all(|it| it.code == "clock"),
-                "{:?}",
-                report.findings
-            );
-            Ok(())
-        })?;
-        sleep(seconds(3));
+        await_copies(cluster, home)?;
         home.application_sql("insert into ticket (note) values ('copied')")?;
         cluster.net.isolate(home.name())?;
         await_home(cluster, &[next])?;
