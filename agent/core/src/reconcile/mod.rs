@@ -152,14 +152,26 @@ pub fn requeue_after(
     takeover_pending: bool,
 ) -> Duration {
     let converged = plan.actions.is_empty() && plan.waiting.is_empty();
+    let poll = poll_interval(inputs.roster.map_or(0, |it| it.members().len()));
     match (converged, &outcome.failure) {
-        (true, _) if takeover_pending || awaits_joiner(inputs) => POLL_INTERVAL,
+        (true, _) if takeover_pending => POLL_INTERVAL,
+        (true, _) if awaits_joiner(inputs) => poll,
         (true, _) => IDLE_INTERVAL,
         (false, Some(_)) => RETRY_INTERVAL,
         (false, None) if !outcome.done.is_empty() => Duration::ZERO,
         (false, None) if join_task_works(inputs.lifecycle.stage) => JOIN_PROGRESS_INTERVAL,
-        (false, None) => POLL_INTERVAL,
+        (false, None) if takeover_pending => POLL_INTERVAL,
+        (false, None) => poll,
     }
+}
+
+/// The interval of observations and heartbeats while edges are being made. The cost of both grows with the number of edges, so
+/// a large mesh would starve the work that it waits for.
+#[must_use]
+pub fn poll_interval(members: usize) -> Duration {
+    const PER_EDGE: Duration = Duration::from_millis(4);
+    let edges = u32::try_from(members * members.saturating_sub(1)).unwrap_or(u32::MAX);
+    (PER_EDGE * edges).clamp(POLL_INTERVAL, IDLE_INTERVAL)
 }
 
 /// Does progress in this stage come from the join task instead of the reconciler?

@@ -13,7 +13,7 @@ use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::context::DaemonContext;
 use crate::daemon::{backup, config, conflicts, join};
 use crate::events::{EventKind, Events};
-use crate::postgres::{Flush, Gate, SequenceFix};
+use crate::postgres::{Gate, SequenceFix};
 use crate::trust::TokenId;
 use crate::trust::tokens::{TokenListing, TokenRefused};
 use anyhow::{Context, bail};
@@ -440,7 +440,7 @@ async fn begin_leave(node: &Arc<DaemonContext>, force: bool) -> anyhow::Result<A
         drained = Some(drain_node(&node.for_failover, "this node leaves the mesh").await);
     }
     server_conf::set_gate(node, Gate::Closed).await?;
-    let last = node.write_heartbeat(Flush::Now).await?;
+    let last = node.write_heartbeat().await?;
     node.cluster.update_lifecycle(|lifecycle| {
         lifecycle.stage = Stage::Leaving;
         lifecycle.leave_after.get_or_insert(last);

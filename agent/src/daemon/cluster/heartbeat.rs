@@ -2,11 +2,11 @@
 
 use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::periodic::Job;
-use crate::postgres::Flush;
 use log::warn;
 use pgaa_core::cluster::lifecycle::Stage;
 use pgaa_core::cluster::record::JoinPhase;
 use pgaa_core::cluster::state::NodeState;
+use pgaa_core::reconcile::poll_interval;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -14,8 +14,8 @@ use tokio::time::sleep;
 /// The interval between two heartbeats of a mesh at rest.
 const BEAT: Duration = Duration::from_secs(1);
 
-/// The interval between two heartbeats while edges are being made: readiness waits for the first to arrive.
-const BEAT_FORMING: Duration = Duration::from_millis(50);
+/// How soon a node that writes no heartbeats checks that again: readiness waits for the first to arrive.
+const RECHECK: Duration = Duration::from_millis(50);
 
 const COMPACTION: Job = Job::every("compacting the heartbeat table", Duration::from_secs(30));
 
@@ -36,16 +36,20 @@ pub async fn write_heartbeats(node: Arc<AgentState>) {
         let apart = lifecycle.quarantined.is_some();
         let looked = node.heartbeat_floor().is_some();
         if stage == Stage::Single || stage == Stage::Left || apart || !looked {
-            sleep(BEAT_FORMING).await;
+            sleep(RECHECK).await;
             continue;
         }
         let hurry = *forming.borrow_and_update();
-        let (pause, flush) = if hurry {
-            (BEAT_FORMING, Flush::Now)
+        let pause = if hurry {
+            poll_interval(
+                node.cluster
+                    .with_roster(|it| it.members().len())
+                    .unwrap_or_default(),
+            )
         } else {
-            (BEAT, Flush::Later)
+            BEAT
         };
-        let result = node.write_heartbeat(flush).await;
+        let result = node.write_heartbeat().await;
         let error = result
             .err()
             .map(|error| format!("{error:#}"))

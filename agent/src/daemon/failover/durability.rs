@@ -12,7 +12,7 @@ use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::context::FailoverContext;
 use crate::durable;
 use crate::events::EventKind;
-use crate::postgres::{self, CommitWaits, Flush, WaitingCommit};
+use crate::postgres::{self, CommitWaits, WaitingCommit};
 use log::{debug, warn};
 use pgaa_core::cluster::lifecycle::Stage;
 use pgaa_core::failover::durability::{
@@ -134,7 +134,7 @@ impl DurabilityKeeper {
             let oldest = self.node.postgres.replication.oldest_commit_wait().await;
             let oldest = oldest.ok().flatten();
             if oldest.is_some() && oldest == before {
-                if let Err(error) = self.node.write_heartbeat(Flush::Now).await {
+                if let Err(error) = self.node.write_heartbeat().await {
                     debug!("no heartbeat for a commit that waits: {error:#}");
                 }
                 return;

@@ -4,7 +4,6 @@ use super::{Joiner, copy, join_failure, read_server_facts, replacement, resync};
 use crate::daemon::schema::{failed_statement, order};
 use crate::events::EventKind;
 use crate::peer::PeerError;
-use crate::postgres::Flush;
 use futures_util::FutureExt;
 use log::{debug, info};
 use pgaa_core::cluster::lifecycle::Stage;
@@ -467,11 +466,7 @@ impl JoinHost for Joiner<'_> {
     }
 
     async fn fence(&self) -> JoinResult<(u64, Lsn)> {
-        let number = self
-            .0
-            .write_heartbeat(Flush::Now)
-            .await
-            .map_err(join_failure)?;
+        let number = self.0.write_heartbeat().await.map_err(join_failure)?;
         let position = self
             .0
             .postgres

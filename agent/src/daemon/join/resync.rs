@@ -5,7 +5,7 @@ use crate::daemon::local::server_conf::set_gate;
 use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::context::JoinContext;
 use crate::events::EventKind;
-use crate::postgres::{Flush, Gate, Source};
+use crate::postgres::{Gate, Source};
 use anyhow::{Context, bail};
 use pgaa_core::cluster::lifecycle::Stage;
 use pgaa_core::cluster::record::JoinPhase;
@@ -194,7 +194,7 @@ pub(super) async fn export_unsent(
         .flatten()
         .unwrap_or_default();
     // Only WAL that is on disk is decoded.
-    node.write_heartbeat(Flush::Now).await?;
+    node.write_heartbeat().await?;
     let part = File::create(directory.join(UNFINISHED));
     let part = part.with_context(|| format!("{} can't be written", file.display()))?;
     own_server(node)?

@@ -9,7 +9,7 @@ use crate::daemon::state::context::RowsContext;
 use crate::daemon::state::progress::VerifyCheckpoint;
 use crate::events::EventKind;
 use crate::peer::{CompareAnswer, TableCompareRequest};
-use crate::postgres::{Flush, LARGE_OBJECTS, QueuedRow};
+use crate::postgres::{LARGE_OBJECTS, QueuedRow};
 use futures_util::future::join_all;
 use log::warn;
 use pgaa_core::status::SCHEMA_VERSION;
@@ -59,7 +59,7 @@ pub async fn answer_request(
             CompareAnswer::Rows(sql.rows.hashed_keys(table, &keys).await?)
         }
         TableCompareRequest::Beat => {
-            let number = node.write_heartbeat(Flush::Now).await?;
+            let number = node.write_heartbeat().await?;
             sql.rows.note_fence();
             CompareAnswer::Beat(number)
         }

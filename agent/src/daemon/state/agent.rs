@@ -13,7 +13,6 @@ use crate::clock::Clocks;
 use crate::config::Settings;
 use crate::events::{Event, EventKind, Events, Severity};
 use crate::peer::Peers;
-use crate::postgres::Flush;
 use crate::trust::{Credentials, Identity};
 use anyhow::Context;
 use pgaa_core::cluster::heartbeat_series;
@@ -78,7 +77,7 @@ impl AgentState {
     }
 
     /// Writes a heartbeat and returns its number.
-    pub async fn write_heartbeat(&self, flush: Flush) -> anyhow::Result<u64> {
+    pub async fn write_heartbeat(&self) -> anyhow::Result<u64> {
         let epoch = self
             .server
             .summary()
@@ -90,7 +89,7 @@ impl AgentState {
         Ok(self
             .postgres
             .replication
-            .write_heartbeat(self.id(), epoch, floor, flush)
+            .write_heartbeat(self.id(), epoch, floor)
             .await?)
     }
 

@@ -29,7 +29,7 @@ pub(in crate::postgres) enum Purpose {
     Queue,
     /// Standing in for an apply worker.
     Apply,
-    /// The heartbeat, whose commit needn't be flushed: a lost one is followed by the next.
+    /// The heartbeat. It is flushed like an application's commit, so that it has the same lag.
     Beat,
     /// Writing the user's rows as an application does.
     WriteBack,
@@ -164,7 +164,7 @@ impl Purpose {
             own.push(("log_min_messages", "fatal"));
         }
         own.extend(match self {
-            Purpose::Beat | Purpose::Record | Purpose::Lease => Some(("synchronous_commit", "off")),
+            Purpose::Record | Purpose::Lease => Some(("synchronous_commit", "off")),
             // Its end is no news for the server's log.
             Purpose::Bell => Some(("log_min_messages", "panic")),
             // Triggers that fire for an application don't for a repair.
@@ -182,6 +182,7 @@ impl Purpose {
             | Purpose::Copy
             | Purpose::Compare
             | Purpose::CompareWhole
+            | Purpose::Beat
             | Purpose::WriteBack => None,
         });
         pinned::connection_options(&own)

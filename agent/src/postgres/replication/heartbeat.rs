@@ -9,19 +9,8 @@ use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{Session, scalar, sql};
 use pgaa_core::ids::{DataEpoch, NodeId};
 
-/// When a heartbeat reaches the disk, and with it everything that was committed before it. Only
-/// then it is sent.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Flush {
-    /// Flushed with the next round of the WAL writer, 200 ms later at most. A heartbeat that a crash swallows is
-    /// followed by the next one, and idle nodes don't write to their disks for it.
-    Later,
-    /// Flushed before the answer: somebody waits for its arrival.
-    Now,
-}
-
 impl Replication {
-    /// Writes the heartbeat and returns its number, which is above every number in the table and
+    /// Writes and flushes the heartbeat, and returns its number, which is above every number in the table and
     /// above `floor`: the highest number that is known to have been sent. So a database that was
     /// set back doesn't repeat numbers that others have seen.
     pub async fn write_heartbeat(
@@ -29,7 +18,6 @@ impl Replication {
         node: NodeId,
         epoch: DataEpoch,
         floor: u64,
-        flush: Flush,
     ) -> Result<u64, SqlError> {
         let mut kept = self.beat.lock().await;
         let session = match kept.take().filter(|session| !session.is_closed()) {
@@ -37,14 +25,8 @@ impl Replication {
             None => Session::open(&self.pool.address, &self.pool.database, Purpose::Beat).await?,
         };
         let sql = sql!("beat");
-        let flush = match flush {
-            Flush::Later => "off",
-            Flush::Now => "local",
-        };
         let floor = i64::try_from(floor).unwrap_or(i64::MAX - 1);
-        let row = session
-            .row(&sql, &[&node.0, &epoch.0, &floor, &flush])
-            .await?;
+        let row = session.row(&sql, &[&node.0, &epoch.0, &floor]).await?;
         let number: i64 = scalar(sql.name, &row)?;
         *kept = Some(session);
         Ok(number.unsigned_abs())

@@ -10,7 +10,7 @@ mod servers;
 
 use anyhow::{Context, Result, bail};
 use pgaa_agent::clock::Clocks;
-use pgaa_agent::postgres::{Flush, Postgres};
+use pgaa_agent::postgres::Postgres;
 use pgaa_core::ids::{DataEpoch, Lsn, NodeId, pglogical_node_name, subscription_name};
 use pgaa_core::observed::{Fact, PostgresFacts};
 use servers::{Server, Servers};
@@ -136,7 +136,7 @@ impl Mesh {
         Ok(self
             .postgres(index)
             .replication
-            .write_heartbeat(node, epoch, 0, Flush::Now)
+            .write_heartbeat(node, epoch, 0)
             .await?)
     }
 

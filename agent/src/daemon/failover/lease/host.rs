@@ -6,7 +6,7 @@ use crate::daemon::local::providers;
 use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::context::FailoverContext;
 use crate::peer::PeerError;
-use crate::postgres::{Flush, HomeConnection};
+use crate::postgres::HomeConnection;
 use log::debug;
 use pgaa_core::cluster::lifecycle::Stage;
 use pgaa_core::cluster::membership::membership_voters;
@@ -360,7 +360,7 @@ impl HomeLeaseHost for LeaseHost<'_> {
             self.node.postgres.copier.insert_position().await,
         )?;
         let (beat, sequences) = tokio::join!(
-            self.node.write_heartbeat(Flush::Now),
+            self.node.write_heartbeat(),
             self.node.postgres.home.sequence_values()
         );
         ok_or_log("the fence", beat)?;

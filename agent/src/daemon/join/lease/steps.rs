@@ -4,7 +4,6 @@ use crate::daemon::join;
 use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::context::JoinContext;
 use crate::daemon::state::member_votes;
-use crate::postgres::Flush;
 use pgaa_core::cluster::record::JoinPhase;
 use pgaa_core::ids::{DataEpoch, NodeId, pglogical_node_name, subscription_name};
 use pgaa_core::join::{Lease, MemberStep, StepAnswer, relied_on};
@@ -102,9 +101,7 @@ pub(super) async fn execute_step(
             withdraw_commit(node, lease, joiner)
         }
         MemberStep::Withdraw => withdraw_commit(node, lease, joiner),
-        MemberStep::Beat => Ok(StepAnswer::Heartbeat(
-            node.write_heartbeat(Flush::Now).await?,
-        )),
+        MemberStep::Beat => Ok(StepAnswer::Heartbeat(node.write_heartbeat().await?)),
         MemberStep::Arrived => Ok(StepAnswer::Heartbeat(newest_heartbeat(node, joiner).await?)),
         MemberStep::InsertPosition => Ok(StepAnswer::Position(sql.copier.insert_position().await?)),
         MemberStep::OriginPositions { since, until } => Ok(StepAnswer::Origins(
