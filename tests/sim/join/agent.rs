@@ -265,6 +265,7 @@ impl World {
             peers: self.reach(node),
             exports: Vec::new(),
             links: self.nodes[node].agent.links.clone(),
+            probed: Default::default(),
             wal_disk: Fact::Unknown("nobody looks".to_owned()),
             clock: ClockView::exact(self.nodes.iter().map(|n| n.id)),
             stuck: BTreeMap::new(),

@@ -227,6 +227,7 @@ impl Agent {
             peers: self.reach(turn.now),
             exports: Vec::new(),
             links: BTreeMap::new(),
+            probed: Default::default(),
             wal_disk: turn.shared.servers.disk(turn.machine),
             clock: ClockView::exact(self.roster.iter().flat_map(Roster::members)),
             stuck: BTreeMap::new(),

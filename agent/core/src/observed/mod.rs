@@ -47,6 +47,8 @@ pub struct Observed {
     pub peers: BTreeMap<NodeId, Reach>,
     /// The results of probing the providers' servers. Only those that matter to a relay are probed.
     pub links: BTreeMap<NodeId, Link>,
+    /// The peers whose servers stall or crawl.
+    pub probed: ProbedPeers,
     /// The file system that holds the WAL.
     pub wal_disk: Fact<DiskFacts>,
     /// The exports from before a resynchronisation, until an operator removes them.
@@ -57,6 +59,15 @@ pub struct Observed {
     pub stuck: BTreeMap<NodeId, ApplyFailure>,
     /// The start of the last row check that left nothing queued, including own deletes; `None` while rows are queued.
     pub settled: Option<Mono>,
+}
+
+/// What the probes add to an observation.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ProbedPeers {
+    /// They keep answering, but late. Their connections are intact, even if their agents miss pings.
+    pub crawling: BTreeSet<NodeId>,
+    /// They stall or crawl while another peer is well, so their late heartbeats are not this node's lag.
+    pub faltering: BTreeSet<NodeId>,
 }
 
 /// The way from this node to a provider's server.

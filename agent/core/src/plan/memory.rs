@@ -17,6 +17,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
+/// A longer absence counts as a partition, even if that server was crawling.
+const CRAWLING_ABSENCE_MAX: Duration = Duration::from_secs(15);
+
 /// Moments the loop has noticed.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Memory {
@@ -311,7 +314,11 @@ impl Memory {
                     self.unreachable_since.entry(*node).or_insert(now);
                 }
                 Reach::Up => {
-                    if let Some(since) = self.unreachable_since.remove(node) {
+                    // Reconnecting to a server that crawls would interrupt a working stream for many seconds.
+                    if let Some(since) = self.unreachable_since.remove(node)
+                        && (now.since(since) > CRAWLING_ABSENCE_MAX
+                            || !observed.probed.crawling.contains(node))
+                    {
                         self.returned.insert(*node, (now, now.since(since)));
                     }
                 }

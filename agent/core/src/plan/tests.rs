@@ -218,6 +218,23 @@ fn a_peer_that_returns_is_reconnected_once() {
     assert!(!world.text().contains("do "), "{}", world.text());
 }
 
+#[test]
+fn a_crawling_peer_keeps_its_streams_when_its_agent_misses_pings() {
+    for (absence_ms, is_reconnected) in [(5_000, false), (60_000, true)] {
+        let mut world = World::converged();
+        world.observed.probed.crawling.insert(node(2));
+        world
+            .memory
+            .unreachable_since
+            .insert(node(2), Mono(NOW.0 - absence_ms));
+        world.memory.note_observation(&world.observed, NOW);
+        assert_eq!(
+            world.text().contains("end the stale sender"),
+            is_reconnected
+        );
+    }
+}
+
 /// Node 2 says that it has no worker for what this node sends it, and one sender has served it
 /// since this agent started.
 fn unread() -> World {

@@ -192,12 +192,15 @@ fn local_row(inputs: &Inputs<'_>, around: &StatusInputs) -> LocalReport {
 /// Heartbeats are written once a second, and observed once a second.
 const HEARTBEAT_SEEN_WITHIN: Duration = Duration::from_secs(2);
 
-/// How far this node is behind the member that it lags most, of those that answer and are ready.
+/// How far this node is behind the member that it lags most, of those that answer, are ready and can send.
 fn behind_ms(inputs: &Inputs<'_>) -> Option<u64> {
     let (roster, postgres) = (inputs.roster?, inputs.observed.postgres.known()?);
     let up = |record: &&NodeRecord| {
         let reach = inputs.observed.peers.get(&record.node);
-        record.node != inputs.me && record.state == NodeState::Ready && reach == Some(&Reach::Up)
+        record.node != inputs.me
+            && record.state == NodeState::Ready
+            && reach == Some(&Reach::Up)
+            && !inputs.observed.probed.faltering.contains(&record.node)
     };
     let behind = |record: &NodeRecord| {
         let (_, _, arrived) = inputs.memory.heartbeats.get(&record.node)?;

@@ -3,12 +3,15 @@
 use crate::daemon::local::providers;
 use crate::daemon::state::context::FailoverContext;
 use crate::postgres::{HomeConnection, Source, SourceError, WireError};
-use log::{debug, info};
+use log::{debug, info, trace};
 use pgaa_core::cluster::lifecycle::Stage;
+use pgaa_core::cluster::reachability::Reach;
+use pgaa_core::cluster::record::EdgeState;
 use pgaa_core::cluster::roster::Roster;
 use pgaa_core::failover::sickness::{Sample, Sickness};
 use pgaa_core::finding::Finding;
 use pgaa_core::ids::NodeId;
+use pgaa_core::observed::ProbedPeers;
 use pgaa_core::time::Mono;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -55,7 +58,12 @@ pub async fn run(node: Arc<FailoverContext>) {
             sick = found;
             node.cluster.changed.notify_one();
         }
-        let watched = sick.iter().map(|(member, _)| *member).chain(home).collect();
+        let watched = sick
+            .iter()
+            .map(|(member, _)| *member)
+            .chain(home)
+            .chain(silent_provider(&node))
+            .collect();
         let wanted = node
             .cluster
             .with_roster(|roster| targets(roster, node.id(), &watched));
@@ -73,6 +81,17 @@ pub async fn run(node: Arc<FailoverContext>) {
         }
         while tasks.try_join_next().is_some() {}
     }
+}
+
+/// A member whose agent answers, but whose changes don't arrive. It needn't be a neighbour.
+fn silent_provider(node: &FailoverContext) -> Option<NodeId> {
+    let (reach, status) = (node.cluster.reach(node.clocks.mono()), node.status());
+    let edges = status.edges.iter();
+    let silent =
+        edges.filter(|it| it.subscriber == node.id() && it.state != EdgeState::Replicating);
+    silent
+        .map(|it| it.provider)
+        .find(|it| reach.get(it) == Some(&Reach::Up))
 }
 
 fn targets(roster: &Roster, me: NodeId, watched: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
@@ -115,7 +134,7 @@ async fn probe_repeatedly(node: Arc<FailoverContext>, member: NodeId) {
         match outcome {
             Ok((kept, sample)) => {
                 connection = Some(kept);
-                log::trace!("the probe of {member}: {sample:?}");
+                trace!("the probe of {member}: {sample:?}");
                 health
                     .lock()
                     .note_sample(member, sample, node.clocks.mono());
@@ -212,6 +231,15 @@ pub fn sickness_of(node: &FailoverContext, member: NodeId) -> Option<Sickness> {
     probed
         .map(|(sickness, _)| sickness)
         .or_else(|| is_unroutable().then_some(Sickness::NoAgent))
+}
+
+/// For the main loop.
+pub fn observe_peers(node: &FailoverContext) -> ProbedPeers {
+    let writer = node.home_lease.view().0.home;
+    node.failover
+        .health
+        .lock()
+        .observe_peers(writer, node.clocks.mono())
 }
 
 /// One for each sick server.

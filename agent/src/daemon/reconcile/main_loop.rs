@@ -6,6 +6,7 @@ use super::upgrade;
 use crate::daemon::cluster::heartbeat;
 use crate::daemon::config::next_start::StartJudge;
 use crate::daemon::failover::home::HomeElection;
+use crate::daemon::failover::sickness;
 use crate::daemon::local::providers::member_dsn;
 use crate::daemon::local::server_conf::run_blocking;
 use crate::daemon::schema::order;
@@ -156,6 +157,7 @@ impl Reconciler {
         if !node.settings.policy.is_witness {
             prepare_settings(&node).await;
         }
+        crate::failpoint::reached("before_first_observation").await;
         loop {
             let systemd = self.systemd.clone();
             let pause = tokio::select! {
@@ -379,6 +381,7 @@ impl Reconciler {
             observed: Observed {
                 postgres,
                 links: node.for_health.health.links.lock().clone(),
+                probed: sickness::observe_peers(&node.for_failover),
                 wal_disk: wal_disk(node),
                 peers: node.cluster.reach(now.mono),
                 exports: join::list_exports(node),

@@ -135,6 +135,7 @@ pub(super) fn first_report(
         postgres: Fact::Unknown("it has not been checked yet".to_owned()),
         peers: BTreeMap::new(),
         links: BTreeMap::new(),
+        probed: Default::default(),
         wal_disk: Fact::Unknown("it has not been checked yet".to_owned()),
         exports: Vec::new(),
         clock: ClockView::default(),

@@ -37,9 +37,12 @@ impl HomeConnection {
             wal,
             senders,
             is_busy,
-            usage: Option::map(usage, |(processor_ms, network_bytes)| ServerUsage {
-                processor_ms,
-                network_bytes,
+            usage: Option::map(usage, |(processor_ms, network_bytes, run_queue_ms)| {
+                ServerUsage {
+                    processor_ms,
+                    network_bytes,
+                    run_queue_ms,
+                }
             }),
         })
     }

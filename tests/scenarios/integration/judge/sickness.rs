@@ -68,12 +68,7 @@ fn run(cluster: &Cluster, fault: Fault, is_home: bool) -> Result<()> {
             .map(drop)
     };
     let meanwhile = || {
-        if is_home
-            && matches!(
-                fault,
-                Fault::SlowDisk | Fault::SlowProcessor | Fault::LossyLink
-            )
-        {
+        if is_home && matches!(fault, Fault::SlowDisk | Fault::SlowProcessor) {
             cluster.eventually(
                 seconds(if fault == Fault::SlowDisk { 60 } else { 120 }),
                 "the home moves",
@@ -104,6 +99,17 @@ fn run(cluster: &Cluster, fault: Fault, is_home: bool) -> Result<()> {
             })?;
         }
         let writer = await_home(cluster, &healthy)?;
+        if fault == Fault::HungDisk {
+            // Otherwise load balancers would send reads to no node.
+            sleep(seconds(5));
+            cluster.eventually(seconds(30), "the healthy nodes are not behind", |_| {
+                healthy.iter().try_for_each(|it| {
+                    let behind = it.status()?.node.behind_ms;
+                    ensure!(behind.is_some_and(|it| it <= 2000), "{behind:?} ms");
+                    Ok(())
+                })
+            })?;
+        }
         ensure!(
             is_home || writer.name() == home.name(),
             "a healthy home was replaced"

@@ -2,6 +2,7 @@
 //! `docs/design/sick-nodes.md`.
 
 mod latency;
+mod peers;
 
 pub use latency::ServerUsage;
 
@@ -116,6 +117,8 @@ struct Probes {
     /// Rises while commits are slow, and falls while they aren't.
     slow_for: Duration,
     sick_at: Option<Mono>,
+    /// When it last had trouble that another peer had not.
+    faltered_at: Option<Mono>,
 }
 
 /// One node's view of all servers.
@@ -186,9 +189,16 @@ impl ServerHealth {
         let gap = now.since(at);
         let began = probes.pending.take().map_or(now, |(_, since)| since);
         probes.starved_at = sample.is_busy.then_some(now).or(probes.starved_at);
+        let usage = sample.usage.zip(before.usage);
+        let excused = match usage {
+            Some((usage, earlier)) => usage.excused_delay(earlier, gap),
+            // The first late probe hasn't asked for the usage.
+            None if !probes.latency.was_late_recently() => Duration::ZERO,
+            None => Duration::MAX,
+        };
         probes
             .latency
-            .note(now.since(began).saturating_sub(sample.commit));
+            .note(now.since(began).saturating_sub(sample.commit), excused);
         probes.uncopied_since = probes
             .uncopied_since
             .or(Some(began))
@@ -204,9 +214,7 @@ impl ServerHealth {
         let is_busy = sample.is_busy
             || u128::from(sample.wal.saturating_sub(before.wal) / BUSY_BYTES_PER_MS)
                 > gap.as_millis();
-        let is_light = |(usage, earlier)| !ServerUsage::is_heavy_since(usage, earlier, gap);
-        let answers_late = others_delay.is_some_and(|it| probes.latency.is_far_above(it))
-            && sample.usage.zip(before.usage).is_some_and(is_light);
+        let answers_late = others_delay.is_some_and(|it| probes.latency.is_far_above(it));
         let commits_late = usual.is_some_and(|it| own_delay >= SLOW_FLUSH.max(it * SLOW_FACTOR));
         probes.slow_for = if !is_busy && (answers_late || commits_late) {
             let gap_max = if answers_late { LATE_GAP_MAX } else { GAP_MAX };

@@ -144,6 +144,7 @@ fn verdict_on_latency(
             let usage = health.needs_usage(node).then_some(ServerUsage {
                 processor_ms: per_second.processor_ms * now.0 / 1000,
                 network_bytes: per_second.network_bytes * now.0 / 1000,
+                run_queue_ms: per_second.run_queue_ms.map(|it| it * now.0 / 1000),
             });
             health.note_step(node, Sickness::Disk, Mono(now.0 - ms));
             health.note_sample(
@@ -162,15 +163,22 @@ fn verdict_on_latency(
 const LIGHT: ServerUsage = ServerUsage {
     processor_ms: 50,
     network_bytes: 500_000,
+    run_queue_ms: Some(900),
 };
 
 #[test]
 fn a_server_that_often_answers_late_is_slow() {
     let lossy = |round| [0, if round % 3 == 0 { 200 } else { 0 }, 0];
+    let working = ServerUsage {
+        processor_ms: 4000,
+        run_queue_ms: Some(5),
+        ..LIGHT
+    };
+    assert_eq!(verdict_on_latency(40, working, lossy), Some(Sickness::Slow));
     assert_eq!(verdict_on_latency(25, LIGHT, lossy), None);
     assert_eq!(verdict_on_latency(40, LIGHT, lossy), Some(Sickness::Slow));
     assert_eq!(
-        verdict_on_latency(8, LIGHT, |_| [0, 6000, 0]),
+        verdict_on_latency(9, LIGHT, |_| [0, 6000, 0]),
         Some(Sickness::Slow)
     );
 }
@@ -190,4 +198,16 @@ fn late_answers_are_excused_by_load_by_rarity_and_by_the_observer() {
     assert_eq!(verdict_on_latency(99, LIGHT, |_| [0, 900, 200]), None);
     let rare = |round| [0, if round % 10 == 0 { 900 } else { 0 }, 0];
     assert_eq!(verdict_on_latency(99, LIGHT, rare), None);
+}
+
+#[test]
+fn a_peer_falters_only_beside_a_healthy_one() {
+    let faltering = |flushes_ms, writer| {
+        let mut story = Story::new();
+        story.run(3, flushes_ms, 0);
+        Vec::from_iter(story.0.observe_peers(writer, story.1).faltering)
+    };
+    assert_eq!(faltering([1, 1, HANGS], None), [NODES[2]]);
+    assert_eq!(faltering([1, HANGS, HANGS], None), []);
+    assert_eq!(faltering([1, 1, HANGS], Some(NODES[2])), []);
 }

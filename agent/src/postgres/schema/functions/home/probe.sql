@@ -33,7 +33,7 @@ BEGIN
 END
 $function$;
 
--- The milliseconds of processor time that the server's processes have used, and the bytes that its machine has sent and received.
+-- Returns a ServerUsage: the server's processor time, its machine's traffic, and this session's waits for a processor.
 CREATE OR REPLACE FUNCTION pgaa.server_usage() RETURNS int8[] LANGUAGE plpgsql AS $function$
 DECLARE
     postmaster int4;
@@ -47,7 +47,8 @@ BEGIN
                 pg_catalog.string_to_array(pg_catalog.split_part(stat, ') ', -1), ' ') AS f),
         (SELECT coalesce(pg_catalog.sum(f[1]::int8 + f[9]::int8), 0)::int8
            FROM pg_catalog.string_to_table(pg_catalog.pg_read_file('/proc/self/net/dev'), E'\n') AS device,
-                pg_catalog.array_remove(pg_catalog.string_to_array(pg_catalog.split_part(device, ':', 2), ' '), '') AS f)];
+                pg_catalog.array_remove(pg_catalog.string_to_array(pg_catalog.split_part(device, ':', 2), ' '), '') AS f),
+        nullif(pg_catalog.split_part(pg_catalog.pg_read_file('/proc/self/schedstat', 0, 100, true), ' ', 2)::int8, 0) / 1000000];
 EXCEPTION WHEN OTHERS THEN
     -- A process has ended during the read, or /proc is hidden.
     RETURN NULL;
