@@ -4,9 +4,10 @@
 //! a runtime of their own.
 
 use super::state::context::DaemonContext;
-use crate::telemetry::probes;
+use crate::telemetry::{probes, readiness};
 use anyhow::Context;
 use parking_lot::Mutex;
+use pgaa_core::failover::home_lease::Readiness;
 use pgaa_core::status::StatusReport;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
@@ -17,7 +18,10 @@ use tokio::sync::{Notify, watch};
 use tokio::task::AbortHandle;
 use tokio::time::timeout;
 
-/// How long the old agent's answers hold, while the new one has yet to observe as much.
+/// How long the old agent's answers hold until the new one's first observation, which reads the whole catalog.
+const FIRST_OBSERVATION_MAX: Duration = Duration::from_secs(30);
+
+/// How long they hold after that, while the new agent has yet to hear from its peers.
 const HAND_OVER_MAX: Duration = Duration::from_secs(5);
 
 /// The process.
@@ -99,12 +103,14 @@ impl Process {
         listener: TcpListener,
     ) -> anyhow::Result<()> {
         let mut status = node.watch_status();
-        let before = self
-            .probes
-            .lock()
-            .as_ref()
-            .map(|it| Arc::clone(&it.status.borrow()));
-        if let Some(before) = before {
+        let old = self.probes.lock().as_ref().map(|it| it.status.clone());
+        if let Some(old) = old {
+            let before = Arc::clone(&old.borrow());
+            tokio::select! {
+                biased;
+                _ = timeout(FIRST_OBSERVATION_MAX, node.await_first_observation()) => {}
+                () = renew_report(node, &old) => {}
+            }
             let _ = timeout(
                 HAND_OVER_MAX,
                 status.wait_for(|report| probes::gives_same_answers(report, &before)),
@@ -133,5 +139,25 @@ impl Process {
             old.task.abort();
         }
         task.await?
+    }
+}
+
+/// Keeps the old agent's last report valid while the server commits. Returns when the lease has moved.
+async fn renew_report(node: &DaemonContext, old: &watch::Sender<Arc<StatusReport>>) {
+    let (report, context) = (Arc::clone(&old.borrow()), &node.for_failover);
+    if readiness::is_home(&report, Duration::ZERO, false) {
+        context.home_lease.set_readiness(Readiness::Able);
+    }
+    let holder = || context.home_lease.view().0.home;
+    while holder().is_none_or(|it| Some(it) == report.home.mesh) {
+        if context
+            .failover
+            .health
+            .lock()
+            .is_committing(node.id(), node.clocks.mono())
+        {
+            old.send_modify(|_| ());
+        }
+        node.clocks.pulse(Duration::from_secs(1)).await;
     }
 }

@@ -9,7 +9,7 @@ mod metrics;
 mod origin;
 mod page;
 pub mod probes;
-mod readiness;
+pub mod readiness;
 mod systemd;
 
 pub use balancers::{Balancers, ProbeAnswer};

@@ -3,7 +3,7 @@
 use super::{home, moved, others, while_all_write};
 use crate::home::await_home;
 use crate::seconds;
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use pgaa_harness::session::Session;
 use std::thread::sleep;
 
@@ -50,5 +50,46 @@ fn one_writer_stays_during_a_migration_and_moves_when_its_agent_is_stopped() -> 
         let rest = others(members, first);
         await_home(cluster, &rest)?;
         moved(cluster, &rest, &writers)
+    })
+}
+
+#[test]
+fn the_home_stays_routed_while_its_agent_is_slow_to_apply_new_settings() -> Result<()> {
+    const POINT: &str = "before_first_observation";
+    while_all_write(|cluster, (members, host), writers| {
+        members[0].order(&["config", "set", "writes.mode=home"])?;
+        let first = await_home(cluster, members)?;
+        let other = others(members, first)[0];
+        cluster.eventually(seconds(60), "HAProxy has found the home", |_| {
+            Session::open(host)?
+                .query("create table if not exists routed (id int)")
+                .map(drop)
+        })?;
+        // HAProxy ends it if the home fails two checks.
+        let session = Session::open(host)?;
+        first.hold(POINT)?;
+        std::thread::scope(|scope| {
+            let change =
+                scope.spawn(|| other.ask_within(120, &["config", "set", "network.drain_s=6"]));
+            let stays_routed = || {
+                cluster.eventually(seconds(60), "its agent restarts", |_| {
+                    first.is_held(POINT).then_some(()).context("not yet")
+                })?;
+                // Longer than a report is valid.
+                (0..13).try_for_each(|_| {
+                    sleep(seconds(1));
+                    session.query("insert into routed values (1)").map(drop)
+                })
+            };
+            stays_routed().and(first.let_go(POINT))?;
+            let answer = change.join().ok().context("panicked")??;
+            ensure!(answer.status.success(), "{answer:?}");
+            Ok(())
+        })?;
+        let since = writers.clocks.mono();
+        cluster.eventually(seconds(60), "writes succeed", |_| {
+            writers.progress(since, 50)
+        })?;
+        session.query("insert into routed values (2)").map(drop)
     })
 }
