@@ -1,15 +1,14 @@
-//! Repairing a million missing rows, against inserting and replicating them.
+//! Repairing a million missing rows, against inserting and replicating them. `ROWS` asks for another number.
 
-use crate::{NEVER, report};
+use crate::{NEVER, number_or, report};
 use anyhow::{Context, Result, ensure};
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::node::Node;
 use pgaa_harness::scenario::play;
 
-const ROWS: u32 = 1_000_000;
-
 /// Measures and reports.
 pub fn measure() -> Result<()> {
+    let rows = number_or("ROWS", 1_000_000)?;
     play(3, |cluster| {
         let [a, _, c] = cluster.each()?;
         cluster.await_assembly(NEVER)?;
@@ -17,29 +16,26 @@ pub fn measure() -> Result<()> {
         let clocks = pgaa_agent::clock::Clocks::start();
         let began = clocks.mono();
         a.application_sql(&format!(
-            "insert into bulk select i, md5(i::text) from generate_series(1, {ROWS}) as i"
+            "insert into bulk select i, md5(i::text) from generate_series(1, {rows}) as i"
         ))?;
         a.ask_within(600, &["wait", "--for=converged", "--timeout=10m"])?;
         let replicated = clocks.mono().since(began);
-        have_all(cluster)?;
+        have_all(cluster, rows)?;
         c.sql_unsent("delete from bulk")?;
         c.sql_patiently("vacuum bulk")?;
         let began = clocks.mono();
         let done = a.ask_within(3600, &["verify", "--repair", "--no-throttle", "bulk"])?;
         let repaired = clocks.mono().since(began);
         ensure!(done.status.success(), "verify ended with {}", done.status);
-        have_all(cluster)?;
+        have_all(cluster, rows)?;
         let ratio = repaired.div_duration_f64(replicated);
         report(
-            "repair of a million rows",
-            &format!("{repaired:.0?}"),
-            "120 s",
-        );
-        report(
-            "against inserting and replicating them",
-            &format!("{ratio:.1}"),
+            &format!("inserting and replicating {rows} rows"),
+            &format!("{replicated:.1?}"),
             "none",
         );
+        report("repairing them", &format!("{repaired:.1?}"), "none");
+        report("repairing / replicating", &format!("{ratio:.1}"), "4");
         for node in cluster.nodes() {
             report(
                 &format!("peak memory of the agent of {}", node.name()),
@@ -51,11 +47,11 @@ pub fn measure() -> Result<()> {
     })
 }
 
-fn have_all(cluster: &Cluster) -> Result<()> {
+fn have_all(cluster: &Cluster, rows: u32) -> Result<()> {
     for node in cluster.nodes() {
         let found = node.sql("select count(*) from bulk where note = md5(id::text)")?;
         ensure!(
-            found == ROWS.to_string(),
+            found == rows.to_string(),
             "{} has {found} rows",
             node.name()
         );

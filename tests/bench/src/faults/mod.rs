@@ -1,10 +1,10 @@
 //! What one sick node of three costs an application behind the packaged HAProxy. Both modes and Patroni run side by side, all with two
-//! copies of each commit. `FAULTS=HungDisk,Deaf` and `SYSTEMS=OneWriter` choose some.
+//! copies of each commit. `FAULTS=HungDisk,Deaf` and `SYSTEMS=OneWriter` choose some, and `FAULT_SECONDS` sets how long the writer is sick.
 
 mod clients;
 mod patroni;
 
-use crate::NEVER;
+use crate::{NEVER, number_or};
 use anyhow::{Context, Result, ensure};
 use clients::Commits;
 use pgaa_agent::clock::Clocks;
@@ -25,7 +25,7 @@ const MESH: &str = "[network]\nprobes = \"0.0.0.0:7434\"\n[durability]\ncopies =
 const MARGIN: Duration = Duration::from_secs(4);
 
 /// How long a fault lasts. On the writer, each system needs up to half a minute to react to some.
-const ON_WRITER: Duration = Duration::from_secs(45);
+const ON_WRITER_S: u32 = 45;
 const ON_OTHER: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -145,7 +145,11 @@ impl Trial<'_> {
             .context("no such node")?;
         let (clocks, length) = (
             Clocks::start(),
-            if on_writer { ON_WRITER } else { ON_OTHER },
+            if on_writer {
+                Duration::from_secs(number_or("FAULT_SECONDS", ON_WRITER_S)?.into())
+            } else {
+                ON_OTHER
+            },
         );
         let (commits, (warm, before, start)) = Commits::during(self.host, clocks, || {
             sleep(MARGIN / 2);
