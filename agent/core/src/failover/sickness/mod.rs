@@ -203,10 +203,13 @@ impl ServerHealth {
             .uncopied_since
             .or(Some(began))
             .filter(|_| !sample.is_copied);
-        let still_since = probes
+        // It takes two samples to show that the senders haven't run.
+        let are_senders_still =
+            !gap.is_zero() && sample.senders.is_some() && sample.senders == before.senders;
+        probes.senders_still_since = probes
             .senders_still_since
-            .filter(|_| sample.senders == before.senders);
-        probes.senders_still_since = sample.senders.and(still_since.or(Some(began)));
+            .or(Some(at))
+            .filter(|_| are_senders_still);
         if gap.is_zero() || gap > GAP_MAX {
             probes.steady_since = now;
         }
@@ -310,7 +313,7 @@ impl ServerHealth {
                 .map(|since| (Sickness::Senders, since)),
         );
         let stall = stalls.find(|(step, since)| {
-            let is_starved = matches!(step, Sickness::Link | Sickness::Disk)
+            let is_starved = *step != Sickness::Silent
                 && probes
                     .starved_at
                     .is_some_and(|at| since.since(at) < STARVED_WITHIN);

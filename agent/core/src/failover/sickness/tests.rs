@@ -211,3 +211,16 @@ fn a_peer_falters_only_beside_a_healthy_one() {
     assert_eq!(faltering([1, HANGS, HANGS], None), []);
     assert_eq!(faltering([1, 1, HANGS], Some(NODES[2])), []);
 }
+
+#[test]
+fn senders_that_wait_during_one_long_probe_do_not_stand_still() {
+    let mut story = Story::new();
+    story.0.note_step(NODES[1], Sickness::Silent, story.1);
+    assert_eq!(story.run(5, [1, HANGS, 1], 0), None);
+    let sample = Sample {
+        senders: Some(1),
+        ..Sample::default()
+    };
+    story.0.note_sample(NODES[1], sample, story.1);
+    assert_eq!(story.0.sickness(NODES[1], story.1), None);
+}
