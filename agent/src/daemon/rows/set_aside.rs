@@ -14,6 +14,10 @@ pub async fn report_new(node: &RowsContext, last: &mut Option<i64>) -> Result<()
         .rows_removed_by_schema_changes(last.unwrap_or(0))
         .await?;
     let news = last.replace(newest).is_some();
+    // The count below scans all repairs, which would make a bulk repair quadratic.
+    if news && !tables.is_empty() && tables.iter().all(|(_, count)| *count == 0) {
+        return Ok(());
+    }
     for (table, count) in tables.into_iter().filter(|(_, count)| news && *count > 0) {
         let rows = count_noun(count, "row", "rows");
         let text = format!(
