@@ -114,7 +114,7 @@ context!(
 
 context!(
     JoinContext { join: JoinState, join_lease: JoinLease, for_cluster: ClusterContext, for_schema: SchemaContext }
-    JoinHandles { copier: Copier, ddl: Ddl, instance: Instance, replication: Replication, tables: Tables }
+    JoinHandles { copier: Copier, ddl: Ddl, instance: Instance, replication: Replication, rows: Rows, tables: Tables }
 );
 
 context!(

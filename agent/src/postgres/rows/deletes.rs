@@ -79,7 +79,12 @@ pub(in crate::postgres) struct DeleteCounters {
 impl Rows {
     /// Makes sure that own deletes are remembered from now on. `from_birth` says that nobody has
     /// written here before. Returns whether there is a gap: the slot was lost, or made only now.
+    /// Does nothing during a copy.
     pub async fn remember_deletes(&self, from_birth: bool) -> Result<bool, SqlError> {
+        let _one_at_a_time = self.delete_counters.lock().await;
+        if self.pool.is_copying.load(Ordering::Relaxed) {
+            return Ok(false);
+        }
         let session = self.pool.take(Purpose::Long).await?;
         let known = session.optional_row(&sql!("deletes_known"), &[]).await?;
         let slot = sql!(shared "deletes_slot");
@@ -104,6 +109,17 @@ impl Rows {
             .rows(&sql!("deletes_known_set"), &[&from_birth])
             .await?;
         Ok(!from_birth)
+    }
+
+    /// Drops the slot for a copy, during which no application writes. A table is copied in one transaction, so the slot would
+    /// retain as much WAL as the table has data. Call [`Rows::remember_deletes`] afterwards.
+    pub async fn suspend_deletes(&self) -> Result<(), SqlError> {
+        let _nobody_reads = self.delete_counters.lock().await;
+        let session = self.pool.take(Purpose::Change).await?;
+        for sql in [sql!("deletes_known_reset"), sql!(shared "slot_drop")] {
+            session.rows(&sql, &[&DELETES_SLOT]).await?;
+        }
+        Ok(())
     }
 
     /// Drops what own deletes are read from, with the WAL that it holds back.

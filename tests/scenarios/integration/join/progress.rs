@@ -61,6 +61,29 @@ fn a_node_joins_beside_batch_jobs_and_migrations_go_on() -> Result<()> {
     })
 }
 
+/// A slot would retain the WAL of the largest table, which is copied in one transaction.
+#[test]
+fn a_joiner_retains_no_wal_while_it_copies_and_then_knows_all_its_deletes() -> Result<()> {
+    play_unstarted(2, |cluster| {
+        let all @ [_, b] = cluster.each()?;
+        mesh(cluster, 1)?;
+        b.hold("rows_copied")?;
+        cluster.boot(&[b])?;
+        cluster.eventually(JOIN_MAX, "b has copied the rows", |_| {
+            b.is_held("rows_copied").then_some(()).context("not yet")
+        })?;
+        // The row check would have recreated its slot by then.
+        thread::sleep(crate::seconds(5));
+        let slots = b.sql("select slot_name from pg_replication_slots")?;
+        ensure!(slots.is_empty(), "{slots} retains WAL");
+        b.let_go("rows_copied")?;
+        super::ready(cluster, b)?;
+        let knows_all = "select since is null from pgaa.deletes_known, pg_replication_slots where slot_name = 'pgaa_deletes'";
+        ensure!(b.sql(knows_all)? == "t");
+        await_first_rows(cluster, &all)
+    })
+}
+
 /// The lock table is scaled down with the schema: `pg_dump` fits, and dropping all tables at once doesn't.
 #[test]
 fn a_node_with_many_tables_is_resynchronised_at_the_first_attempt() -> Result<()> {

@@ -227,7 +227,10 @@ pub async fn complete_copy(node: &JoinContext) -> anyhow::Result<Lsn> {
     if completed.as_ref().is_err_and(|error| !is_transient(error)) {
         discard_checkpoint(node)?;
     }
-    completed.map(|()| plan.position)
+    completed?;
+    // A gap needs no comparison, because all rows are the source's.
+    node.postgres.rows.remember_deletes(true).await?;
+    Ok(plan.position)
 }
 
 fn is_transient(error: &anyhow::Error) -> bool {
@@ -252,6 +255,10 @@ async fn complete_steps(
     }
     if done.contains(COMPLETE) {
         return Ok(());
+    }
+    // An earlier run's session may still read the slot. That only costs disk space, and must not cost the copy.
+    if let Err(error) = sql.rows.suspend_deletes().await {
+        log::warn!("this node retains WAL while it copies: {error}");
     }
     crate::failpoint::reached("structured").await;
     if !done.contains(ROWS) {
