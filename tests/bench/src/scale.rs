@@ -14,8 +14,14 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread::{scope, sleep};
 use std::time::Duration;
 
-/// The agent would size these for the whole machine.
-const MEMORY: &str = "[parameters]\nshared_buffers = \"256MB\"\nmaintenance_work_mem = \"64MB\"\n";
+/// The agent would size these for the whole machine, but all nodes share its memory and its disk.
+const SHARE: &str = "[parameters]
+shared_buffers = '256MB'
+maintenance_work_mem = '64MB'
+max_wal_size = '1GB'
+[slots]
+reserve_percent = 2
+";
 
 const BULK: &str = "create table bulk (id bigserial primary key, body text); alter table bulk alter body set storage plain";
 const FIFTY_MB: &str =
@@ -88,7 +94,7 @@ fn timed(what: &str, job: impl FnOnce() -> Result<()>) -> Result<()> {
 fn boot(cluster: &Cluster, node: &Node) -> Result<Limit> {
     node.configure_agent(&cluster.config(1))?;
     node.use_packaged_settings()?;
-    node.amend_agent(MEMORY)?;
+    node.amend_agent(SHARE)?;
     cluster.boot(&[node])?;
     Limit::memory(node, 1 << 30)
 }
