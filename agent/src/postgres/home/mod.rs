@@ -155,16 +155,20 @@ impl Home {
         others: &[String],
         succession: Succession,
     ) -> Result<(), SqlError> {
+        // One transaction for all would fill the lock table, take quadratic time, and lose its work at a timeout.
+        const LIFTED_AT_ONCE: i32 = 100;
         let (gap, is_unplanned) = (
             succession == Succession::Incomplete,
             succession != Succession::Planned,
         );
         // Beside older members the gap reads the highest value of each column, which takes long without an index.
-        let session = self.pool.pooled(if is_unplanned {
+        let purpose = if is_unplanned {
             Purpose::Copy
         } else {
             Purpose::Record
-        });
+        };
+        let (session, lift) = (self.pool.take(purpose).await?, sql!("lift_ranges"));
+        while scalar(lift.name, &session.row(&lift, &[&LIFTED_AT_ONCE]).await?)? {}
         session
             .row(&sql!("follow_sequences"), &[&others, &gap, &is_unplanned])
             .await?;

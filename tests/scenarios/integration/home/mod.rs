@@ -3,6 +3,7 @@
 mod bank;
 mod fence;
 mod late_commits;
+mod many_sequences;
 mod replacement;
 mod sites;
 mod survivor;

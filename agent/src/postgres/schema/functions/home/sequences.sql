@@ -20,16 +20,19 @@ BEGIN
 END
 $function$;
 
--- Gives sequences that had a range for each node all values of their type again.
-CREATE OR REPLACE FUNCTION pgaa.lift_ranges() RETURNS void LANGUAGE plpgsql AS $function$
+-- Gives sequences that had a range for each node all values of their type again. Returns how many they were.
+CREATE OR REPLACE FUNCTION pgaa.lift_some_ranges(count_max int4) RETURNS int4 LANGUAGE plpgsql AS $function$
 DECLARE
     own pg_catalog.pg_sequence;
     highest int8;
+    lifted int4 := 0;
 BEGIN
     FOR own IN
         SELECT s.* FROM pgaa.user_sequences() AS s LEFT JOIN pgaa.sequence_range AS r ON r.sequence = s.seqrelid
          WHERE pgaa.is_range(s.seqmin, s.seqmax) AND NOT s.seqcycle AND (r.sequence IS NOT NULL OR s.seqmax - s.seqmin > 254)
     LOOP
+        EXIT WHEN lifted = count_max;
+        lifted := lifted + 1;
         PERFORM pgaa.leave_limits(own);
         EXECUTE pg_catalog.format('ALTER SEQUENCE %s NO MINVALUE NO MAXVALUE START WITH %s RESTART WITH %2$s', own.seqrelid::regclass,
             coalesce((SELECT r.start FROM pgaa.sequence_range AS r WHERE r.sequence = own.seqrelid), 1));
@@ -39,6 +42,13 @@ BEGIN
         PERFORM pg_catalog.setval(own.seqrelid, highest) WHERE highest IS NOT NULL;
         PERFORM pgaa.note_position(pgaa.own_position(own, pgaa.own_number(), false));
     END LOOP;
+    RETURN lifted;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION pgaa.lift_ranges() RETURNS void LANGUAGE plpgsql AS $function$
+BEGIN
+    PERFORM pgaa.lift_some_ranges(NULL);
 END
 $function$;
 
