@@ -9,7 +9,7 @@ mod metrics;
 mod origin;
 mod page;
 pub mod probes;
-pub mod readiness;
+pub(crate) mod readiness;
 mod systemd;
 
 pub use balancers::{Balancers, ProbeAnswer};
