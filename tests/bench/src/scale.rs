@@ -36,7 +36,7 @@ pub fn measure() -> Result<()> {
     );
     play_unstarted(4, |cluster| {
         let [a, b, c, _] = cluster.each()?;
-        let _first = boot(cluster, a)?;
+        let _first = boot(cluster, a, a)?;
         cluster.eventually(NEVER, "one node is a mesh", |it| it.assembled_among(&[a]))?;
         timed("loaded", || {
             a.application_sql(BULK)?;
@@ -91,8 +91,10 @@ fn timed(what: &str, job: impl FnOnce() -> Result<()>) -> Result<()> {
     Ok(())
 }
 
-fn boot(cluster: &Cluster, node: &Node) -> Result<Limit> {
-    node.configure_agent(&cluster.config(1))?;
+fn boot(cluster: &Cluster, node: &Node, seed: &Node) -> Result<Limit> {
+    let mut config = cluster.config(1);
+    config.seeds = vec![seed.address().to_string()];
+    node.configure_agent(&config)?;
     node.use_packaged_settings()?;
     node.amend_agent(SHARE)?;
     cluster.boot(&[node])?;
@@ -100,7 +102,7 @@ fn boot(cluster: &Cluster, node: &Node) -> Result<Limit> {
 }
 
 fn join(cluster: &Cluster, member: &Node, joiner: &Node) -> Result<Limit> {
-    let limit = boot(cluster, joiner)?;
+    let limit = boot(cluster, joiner, member)?;
     report_join(&format!("{} joins", joiner.name()), member, joiner, 1).map(|()| limit)
 }
 
