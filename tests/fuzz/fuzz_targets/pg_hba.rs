@@ -10,6 +10,8 @@ const WHO: HbaSubjects<'_> = HbaSubjects {
     database: "shop",
     mesh_role: "pgaa_mesh",
     superuser: "postgres",
+    clients: &[],
+    rules: &[],
 };
 
 fuzz_target!(|file: &[u8]| {
