@@ -7,7 +7,7 @@ use std::time::Duration;
 /// So many probes are remembered.
 const WINDOW: usize = 8;
 
-/// A slow server's delay is so many times that of all others. A lost packet costs only 200 ms.
+/// The least ratio of a slow server's delay to that of every other. It is low, because a lost packet costs only 200 ms.
 const LATE_FACTOR: u32 = 5;
 
 /// So many late probes in a row can't be due to one partition.
