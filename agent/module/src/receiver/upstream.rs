@@ -284,9 +284,9 @@ impl Upstream {
             .ok_or_else(|| "the provider shuts down".to_owned())
     }
 
-    /// Does the provider know that all is applied?
-    pub fn is_settled(&self) -> bool {
-        self.replied.0[2] >= self.intake.reached && !self.intake.is_reply_requested
+    /// How much of the received WAL the provider doesn't know to be applied.
+    pub fn unreported_bytes(&self) -> u64 {
+        self.intake.reached.saturating_sub(self.replied.0[2])
     }
 
     fn confirm(&mut self) {

@@ -1,6 +1,7 @@
 //! Begins each transaction of a stream with a mark, and announces what the subscriber must have before a keepalive.
 
 use super::batch::{Methods, PqCommMethods};
+use super::keepalives::Keepalives;
 use super::ledger::Ledger;
 use super::{running, shutdown};
 use crate::mesh::confirm::{self, Confirm};
@@ -24,6 +25,7 @@ pub struct Stream {
     knows_mark_table: bool,
     /// The demand that was last sent to the subscriber.
     demand: Option<ConfirmationLevel>,
+    keepalives: Keepalives,
 }
 
 static mut NEXT: *const Methods = std::ptr::null();
@@ -127,6 +129,7 @@ impl Stream {
             // The name of an origin means nothing on another node.
             Some(b'O') => (Vec::new(), false),
             Some(action) => (self.open(action != b'C').unwrap_or_default(), true),
+            None if !self.keepalives.admit(message, self.demand) => (Vec::new(), false),
             None => (self.announce(message).unwrap_or_default(), true),
         }
     }

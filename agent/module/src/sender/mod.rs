@@ -4,6 +4,7 @@
 mod batch;
 mod costs;
 mod flow;
+mod keepalives;
 pub mod key_columns;
 mod lag;
 mod ledger;

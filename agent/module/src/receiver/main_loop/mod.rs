@@ -25,6 +25,12 @@ use std::os::unix::net::UnixListener;
 const TICK_US: u64 = 100_000;
 const IDLE_TICK_US: u64 = 1_000_000;
 
+/// The quiet streams of a node share one rate of replies. Each reply prompts the next keepalive, which wakes three processes.
+const REPLY_SPACING_US: u64 = 50_000;
+
+/// A stream is quiet if less WAL than this is not yet reported as applied.
+const QUIET_BYTES: u64 = 64 << 10;
+
 /// A sender whose commits wait for their copies doesn't batch them. So they accumulate here for this long, which saves the worker
 /// a wake-up for each.
 const BATCH_US: u64 = 20_000;
@@ -162,10 +168,20 @@ impl Receiver {
             .map_or(0, |(_, bytes)| bytes)
             + self.parts.spilled_bytes();
         self.room = Room::for_spool(self.spool.bytes() + uncommitted);
-        if !self.upstream.as_ref().is_some_and(Upstream::is_settled) || self.room != Room::Plenty {
-            self.ticks_at = self.ticks_at.min(now + TICK_US);
-        }
+        self.ticks_at = self.ticks_at.min(now + self.tick_interval_us());
         Ok(())
+    }
+
+    fn tick_interval_us(&self) -> u64 {
+        match &self.upstream {
+            Some(it) if self.room != Room::Plenty || it.intake.is_reply_requested => TICK_US,
+            Some(it) if it.unreported_bytes() == 0 => IDLE_TICK_US,
+            Some(it) if it.unreported_bytes() < QUIET_BYTES => {
+                let streams = streams::with_all(|all| all.len() as u64);
+                (streams * REPLY_SPACING_US).clamp(TICK_US, IDLE_TICK_US)
+            }
+            Some(_) | None => TICK_US,
+        }
     }
 
     fn tick(&mut self, now: u64) {
