@@ -3,6 +3,7 @@
 //! Must not know how they are observed.
 
 use crate::finding::{Finding, FindingCode, Health, Subject};
+use crate::ids::NodeId;
 use crate::wal_guard::format_size;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -18,6 +19,42 @@ const LARGE_MIN: Duration = Duration::from_secs(3);
 
 /// Less lag than this is reported only with one of the causes above.
 const SLOW_MIN: Duration = Duration::from_secs(10);
+
+/// The least time between two rounds of connections to providers. Each connection starts a server process. In an overloaded mesh all
+/// edges are late, so a fixed rate for each would keep them late.
+#[must_use]
+pub fn observation_interval(providers: usize) -> Duration {
+    Duration::from_millis(500) * u32::try_from(providers.max(2) - 1).unwrap_or(u32::MAX)
+}
+
+/// The last observations of the late edges' senders, oldest first.
+#[derive(Debug, Default)]
+pub struct SenderObservations(Vec<(NodeId, Option<SenderObservation>)>);
+
+impl SenderObservations {
+    const PER_ROUND: usize = 2;
+
+    /// Forgets the providers that are no longer `late`, and returns those to observe now.
+    pub fn begin_round(&mut self, late: &[NodeId]) -> Vec<NodeId> {
+        self.0.retain(|(provider, _)| late.contains(provider));
+        let known = || self.0.iter().map(|(provider, _)| provider);
+        let new = late.iter().filter(|it| known().all(|known| known != *it));
+        new.chain(known()).take(Self::PER_ROUND).copied().collect()
+    }
+
+    /// Records an attempt to observe a sender.
+    pub fn note(&mut self, provider: NodeId, sender: Option<SenderObservation>) {
+        self.0.retain(|(known, _)| *known != provider);
+        self.0.push((provider, sender));
+    }
+
+    /// The last observation since this provider's edge became late.
+    #[must_use]
+    pub fn get(&self, provider: NodeId) -> Option<&SenderObservation> {
+        let (_, sender) = self.0.iter().find(|(known, _)| *known == provider)?;
+        sender.as_ref()
+    }
+}
 
 /// The holder of a lock that a stream waits for.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -254,6 +291,21 @@ mod tests {
             backlog_bytes,
             ..StreamProcess::default()
         }
+    }
+
+    #[test]
+    fn late_edges_are_observed_in_turns() {
+        let late: Vec<_> = (0..5).map(|n| NodeId(uuid::Uuid::from_u128(n))).collect();
+        let mut senders = SenderObservations::default();
+        for expected in [[0, 1], [2, 3], [4, 0], [1, 2]] {
+            let round = senders.begin_round(&late);
+            assert_eq!(round, expected.map(|n| late[n]));
+            for provider in round {
+                senders.note(provider, Some(SenderObservation::Answered(None)));
+            }
+        }
+        assert_eq!(senders.begin_round(&late[..1]), [late[0]]);
+        assert!(senders.get(late[0]).is_some() && senders.get(late[1]).is_none());
     }
 
     #[test]

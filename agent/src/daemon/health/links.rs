@@ -8,16 +8,13 @@ use futures_util::future::join_all;
 use pgaa_core::cluster::roster::Roster;
 use pgaa_core::ids::{NodeId, pglogical_node_name};
 use pgaa_core::observed::{Link, PostgresFacts, Route, SubscriptionFacts};
-use pgaa_core::replication::stall::SenderObservation;
+use pgaa_core::replication::stall::{SenderObservation, observation_interval};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
-
-/// The least time between two probes.
-const PAUSE: Duration = Duration::from_millis(500);
 
 /// How long the kernel of a provider may take to accept a connection, beyond two round trips.
 const ACCEPT_MAX: Duration = Duration::from_millis(500);
@@ -51,7 +48,7 @@ pub async fn run(node: Arc<HealthContext>) {
             node.cluster.changed.notify_one();
         }
         if !targets.is_empty() {
-            sleep(PAUSE).await;
+            sleep(observation_interval(targets.len())).await;
         }
     }
 }

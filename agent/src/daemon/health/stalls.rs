@@ -10,14 +10,13 @@ use pgaa_core::cluster::record::EdgeState;
 use pgaa_core::cluster::state::NodeState;
 use pgaa_core::finding::Finding;
 use pgaa_core::ids::{NodeId, pglogical_node_name};
-use pgaa_core::replication::stall::{LATE_MIN, LateEdge, SenderObservation};
+use pgaa_core::replication::stall::{
+    LATE_MIN, LateEdge, SenderObservation, SenderObservations, observation_interval,
+};
 use pgaa_core::status::{MemberReport, StatusReport};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
-
-/// The least time between two observations.
-const PAUSE: Duration = Duration::from_millis(500);
 
 /// How long a provider may take to answer, beyond the round trips of a new connection.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
@@ -34,6 +33,7 @@ struct Candidate<'a> {
 /// Runs until the agent stops.
 pub async fn run(node: Arc<HealthContext>) {
     let mut reports = node.watch_status();
+    let mut senders = SenderObservations::default();
     while reports.changed().await.is_ok() {
         let report = Arc::clone(&reports.borrow_and_update());
         let late: Vec<_> = report
@@ -41,11 +41,12 @@ pub async fn run(node: Arc<HealthContext>) {
             .iter()
             .filter_map(|member| stall_candidate(&node, &report, member))
             .collect();
+        observe_senders(&node, &late, &mut senders).await;
         let causes = if late.is_empty() {
             node.for_conflicts.conflicts.clear_errors();
             Vec::new()
         } else {
-            find_causes(&node, &late).await
+            find_causes(&node, &late, &senders).await
         };
         let codes = |findings: &[Finding]| {
             findings
@@ -58,7 +59,7 @@ pub async fn run(node: Arc<HealthContext>) {
             node.cluster.changed.notify_one();
         }
         if !late.is_empty() {
-            sleep(PAUSE).await;
+            sleep(observation_interval(report.members.len() - 1)).await;
         }
     }
 }
@@ -119,45 +120,66 @@ fn stall_candidate<'a>(
     })
 }
 
-async fn find_causes(node: &HealthContext, late: &[Candidate<'_>]) -> Vec<Finding> {
+async fn find_causes(
+    node: &HealthContext,
+    late: &[Candidate<'_>],
+    senders: &SenderObservations,
+) -> Vec<Finding> {
     let workers = node.postgres.replication.apply_workers().await;
     let workers = workers
         .inspect_err(|error| debug!("the apply workers can't be observed: {error}"))
         .unwrap_or_default();
-    let edges = late
-        .iter()
-        .filter_map(|edge| Some(diagnose_cause(node, edge, workers.get(&edge.slot)?)));
-    join_all(edges).await.into_iter().flatten().collect()
+    late.iter()
+        .filter_map(|edge| diagnose_cause(node, edge, workers.get(&edge.slot)?, senders))
+        .collect()
 }
 
-async fn diagnose_cause(
+fn diagnose_cause(
     node: &HealthContext,
     edge: &Candidate<'_>,
     worker: &ApplyWorker,
+    senders: &SenderObservations,
 ) -> Option<Finding> {
-    let time_limit = ANSWER_MAX + edge.round_trip * ROUND_TRIPS;
+    // A running worker shows the local causes before its sender has had its turn.
+    let unobserved = worker
+        .process
+        .as_ref()
+        .map(|_| SenderObservation::Answered(None));
     let late = LateEdge {
         provider: edge.provider.name.clone(),
         address: edge.provider.endpoints?.postgres,
         lag: edge.lag,
         worker: worker.process.clone(),
         last_error: node.for_conflicts.conflicts.last_error(worker.subscription),
-        sender: observe_sender(node, edge.provider.node, &edge.slot, time_limit).await?,
+        sender: senders.get(edge.provider.node).cloned().or(unobserved)?,
     };
     late.cause()
 }
 
-async fn observe_sender(
+async fn observe_senders(
     node: &HealthContext,
-    provider: NodeId,
-    slot: &str,
-    time_limit: Duration,
-) -> Option<SenderObservation> {
-    let server = providers::member_server(node, provider).ok()?;
+    late: &[Candidate<'_>],
+    senders: &mut SenderObservations,
+) {
+    let providers: Vec<NodeId> = late.iter().map(|edge| edge.provider.node).collect();
+    let round = senders.begin_round(&providers);
+    let due = late
+        .iter()
+        .filter(|edge| round.contains(&edge.provider.node));
+    let observations =
+        due.map(|edge| async move { (edge.provider.node, observe_sender(node, edge).await) });
+    for (provider, sender) in join_all(observations).await {
+        senders.note(provider, sender);
+    }
+}
+
+async fn observe_sender(node: &HealthContext, edge: &Candidate<'_>) -> Option<SenderObservation> {
+    let server = providers::member_server(node, edge.provider.node).ok()?;
+    let time_limit = ANSWER_MAX + edge.round_trip * ROUND_TRIPS;
     let silent =
         |_| SenderObservation::Unreachable(format!("no answer within {} s", time_limit.as_secs()));
     Some(
-        timeout(time_limit, server.sender(slot))
+        timeout(time_limit, server.sender(&edge.slot))
             .await
             .unwrap_or_else(silent),
     )
