@@ -115,7 +115,7 @@ async fn probe_repeatedly(node: Arc<FailoverContext>, member: NodeId) {
             health.lock().note_step(member, next, node.clocks.mono());
         };
         let expiry = async {
-            let answer_max = if health.lock().needs_usage(member) {
+            let answer_max = if health.lock().was_late_recently(member) {
                 LATE_ANSWER_MAX
             } else {
                 ANSWER_MAX

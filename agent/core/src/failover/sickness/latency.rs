@@ -96,6 +96,11 @@ impl Latency {
         self.delays().any(|it| it >= SLOW_FLUSH)
     }
 
+    pub(super) fn was_once_far_above(&self, others: Duration) -> bool {
+        let late = SLOW_FLUSH.max(others * LATE_FACTOR);
+        self.delays().any(|it| it >= late)
+    }
+
     /// Does it keep answering, but late?
     pub(super) fn is_crawling(&self) -> bool {
         let late = SLOW_FLUSH.max(self.shortest.unwrap_or_default());

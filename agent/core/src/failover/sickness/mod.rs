@@ -233,9 +233,17 @@ impl ServerHealth {
         others.map(|(_, it)| it.latency.frequent_delay()).max()
     }
 
-    /// Must the next probe read the server's usage? That costs it a file read for each process.
+    /// Must the next probe read the server's usage? That costs it a file read for each process, and decides nothing while the
+    /// others are late too.
     #[must_use]
     pub fn needs_usage(&self, node: NodeId) -> bool {
+        let both = self.servers.get(&node).zip(self.others_delay(node));
+        both.is_some_and(|(it, others)| it.latency.was_once_far_above(others))
+    }
+
+    /// Has one of the server's last probes been late?
+    #[must_use]
+    pub fn was_late_recently(&self, node: NodeId) -> bool {
         let probes = self.servers.get(&node);
         probes.is_some_and(|it| it.latency.was_late_recently())
     }

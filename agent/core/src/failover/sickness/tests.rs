@@ -160,6 +160,21 @@ fn verdict_on_latency(
     health.sickness(NODES[home], now).map(|it| it.0)
 }
 
+#[test]
+fn only_a_server_that_is_late_alone_is_asked_for_its_usage() {
+    for (others_ms, is_asked) in [(0, true), (300, false)] {
+        let Story(mut health, mut now, _) = Story::new();
+        for _ in 0..4 {
+            now.0 += 1000;
+            for (node, ms) in NODES.into_iter().zip([others_ms, 400, others_ms]) {
+                health.note_step(node, Sickness::Disk, Mono(now.0 - ms));
+                health.note_sample(node, Sample::default(), now);
+            }
+        }
+        assert_eq!(health.needs_usage(NODES[1]), is_asked);
+    }
+}
+
 const LIGHT: ServerUsage = ServerUsage {
     processor_ms: 50,
     network_bytes: 500_000,
