@@ -7,6 +7,7 @@ use anyhow::{Context, Result, ensure};
 use pgaa_core::cluster::state::NodeState;
 use pgaa_harness::cgroup::Limit;
 use pgaa_harness::cluster::Cluster;
+use pgaa_harness::disk::SmallDisk;
 use pgaa_harness::node::Node;
 use pgaa_harness::scenario::play_unstarted;
 use pgaa_harness::session::Session;
@@ -38,28 +39,33 @@ pub fn measure() -> Result<()> {
         let [a, b, c, _] = cluster.each()?;
         let _first = boot(cluster, a, a)?;
         cluster.eventually(NEVER, "one node is a mesh", |it| it.assembled_among(&[a]))?;
+        set(a, "writes.mode=home")?;
+        cluster.eventually(NEVER, "it takes writes", |_| {
+            a.application_sql(BULK).map(drop)
+        })?;
         timed("loaded", || {
-            a.application_sql(BULK)?;
             (0..megabytes / 50).try_for_each(|_| a.application_sql(FIFTY_MB).map(drop))?;
             create(a, 0..tables)
         })?;
         let _others = [join(cluster, a, b)?, join(cluster, a, c)?];
-        let set = a.ask_within(
-            600,
-            &["config", "set", "writes.mode=home", "durability.copies=2"],
-        )?;
-        ensure!(set.status.success(), "{set:?}");
+        set(a, "durability.copies=2")?;
         let is_over = AtomicBool::new(false);
         scope(|threads| {
             threads.spawn(|| run_batches(cluster, &is_over));
-            let outcome = operate(cluster, tables);
+            let outcome = operate(cluster, tables, megabytes);
             is_over.store(true, Relaxed);
             outcome
         })
     })
 }
 
-fn operate(cluster: &Cluster, tables: u32) -> Result<()> {
+fn set(node: &Node, setting: &str) -> Result<()> {
+    let said = node.ask_within(600, &["config", "set", setting])?;
+    ensure!(said.status.success(), "{said:?}");
+    Ok(())
+}
+
+fn operate(cluster: &Cluster, tables: u32, megabytes: u32) -> Result<()> {
     let [a, b, c, new] = cluster.each()?;
     let dead = await_writer(cluster, &[a, b, c])?;
     let mut left = vec![a, b, c];
@@ -74,6 +80,8 @@ fn operate(cluster: &Cluster, tables: u32) -> Result<()> {
         home.order(&["node", "remove", dead.name()]).map(drop)
     })?;
     let _limit = join(cluster, home, new)?;
+    // The export is small, but the agent wants room for the whole database first.
+    let _exports = SmallDisk::mount(&new.file("state/exports"), u64::from(megabytes) * 2 + 1024)?;
     cluster.eventually(NEVER, "it accepts the order", |_| {
         new.order(&["node", "reinit", new.name()]).map(drop)
     })?;

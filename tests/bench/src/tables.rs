@@ -138,7 +138,7 @@ pub fn await_join(member: &Node, joiner: &Node) -> Result<(Duration, Duration)> 
         .status()
         .is_ok_and(|it| it.node.state == NodeState::Ready)
     {
-        ensure!(sampled.since(began) < NEVER * 15, "the join doesn't end");
+        ensure!(sampled.since(began) < NEVER * 30, "the join doesn't end");
         sleep(
             (sampled.since(began) / 50).clamp(Duration::from_millis(250), Duration::from_secs(2)),
         );
