@@ -67,7 +67,16 @@ pub fn postgres_minors() -> Result<Vec<PathBuf>> {
 impl Image {
     /// The baked image, without anything of ours.
     pub fn bare() -> Result<Image> {
-        let path = PathBuf::from(script(".ci/boot-image", &[])?);
+        Image::baked_by(".ci/boot-image")
+    }
+
+    /// One that lacks PostgreSQL too.
+    pub fn stock() -> Result<Image> {
+        Image::baked_by(".ci/stock-image")
+    }
+
+    fn baked_by(recipe: &str) -> Result<Image> {
+        let path = PathBuf::from(script(recipe, &[])?);
         ensure!(path.is_dir(), "{} is no image", path.display());
         Ok(Image { layers: vec![path] })
     }

@@ -41,7 +41,7 @@ pub struct Machine {
     directory: PathBuf,
     image: Image,
     group: Group,
-    credentials: Mutex<Vec<String>>,
+    nspawn_options: Mutex<Vec<String>>,
     nspawn: Mutex<Option<Child>>,
 }
 
@@ -81,7 +81,7 @@ impl Machine {
             directory,
             image,
             group,
-            credentials: Mutex::default(),
+            nspawn_options: Mutex::default(),
             nspawn: Mutex::new(None),
         };
         let seed = "var/lib/cloud/seed/nocloud";
@@ -156,9 +156,19 @@ impl Machine {
 
     /// Hands a credential to the machine's systemd at each boot, as a hypervisor does by SMBIOS.
     pub fn hand_over(&self, name: &str, secret: &str) {
-        let credentials = self.credentials.lock();
-        let mut credentials = credentials.unwrap_or_else(PoisonError::into_inner);
-        credentials.push(format!("--set-credential={name}:{secret}"));
+        self.nspawn_options()
+            .push(format!("--set-credential={name}:{secret}"));
+    }
+
+    /// Gives it a block device of the host, under the same name.
+    pub fn attach(&self, device: &str) {
+        self.nspawn_options().push(format!("--bind={device}"));
+    }
+
+    fn nspawn_options(&self) -> MutexGuard<'_, Vec<String>> {
+        self.nspawn_options
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Its name.
@@ -203,8 +213,7 @@ impl Machine {
                 "--network-namespace-path=/run/netns/{}",
                 self.namespace
             ));
-        let credentials = self.credentials.lock();
-        command.args(credentials.unwrap_or_else(PoisonError::into_inner).iter());
+        command.args(self.nspawn_options().iter());
         let console = at("console");
         command
             .stdout(log_file(&console)?)

@@ -8,6 +8,7 @@ mod group;
 mod image;
 mod machine;
 mod manual;
+mod volume;
 mod yard;
 
 use std::time::Duration;

@@ -146,6 +146,11 @@ impl Yard {
         self.make((self.bare.clone(), None), user_data)
     }
 
+    /// Makes one more machine, from an image without PostgreSQL.
+    pub fn add_stock(&mut self, user_data: &str) -> Result<&Machine> {
+        self.make((Image::stock()?, None), user_data)
+    }
+
     /// Makes one more machine, with all that another has on its disk now.
     pub fn clone_machine(&mut self, name: &str) -> Result<()> {
         self.clone_with(name, &self.user_data.clone()).map(drop)

@@ -7,6 +7,7 @@ use crate::booted::is_sound;
 use crate::image::package;
 use crate::machine::Machine;
 use crate::seconds;
+use crate::volume::BlankVolume;
 use crate::yard::{VERSION, Yard, play_with};
 use anyhow::{Context, Result, ensure};
 use pgaa_harness::command::clean;
@@ -53,7 +54,7 @@ fn fetch(node: &Machine, block: &str, file: &str) -> Result<String> {
 fn await_installation(yard: &Yard, among: &[&Machine]) -> Result<()> {
     let all_sound = || among.iter().try_for_each(|it| is_sound(it));
     yard.eventually(
-        MESH_MAX,
+        MESH_MAX * 2,
         "the machines have installed the package",
         all_sound,
     )
@@ -79,7 +80,7 @@ fn one_page_leads_from_empty_machines_to_a_drill() -> Result<()> {
             _,
         ] = page.commands()?;
         let user_data = laptop.user_data(&render)?;
-        (0..3).try_for_each(|_| yard.add_bare(&user_data).map(drop))?;
+        (0..3).try_for_each(|_| yard.add_stock(&user_data).map(drop))?;
         yard.switch_on()?;
         let all @ [a, ..] = yard.each::<3>()?;
         await_installation(yard, &all)?;
@@ -124,15 +125,20 @@ fn one_page_leads_from_empty_machines_to_a_drill() -> Result<()> {
             .collect();
         ensure!(missing.is_empty(), "{missing:?} are not in {printed}");
 
-        laptop.follow(&render_drill)?;
-        yard.add_bare(&laptop.read("drill-user-data")?)?
-            .switch_on()?;
+        let volume = BlankVolume::create(&yard.directory().join("volume"))?;
+        let options = format!("--drill --data-volume {}", volume.device);
+        laptop.follow(&render_drill.replace("--drill", &options))?;
+        let drill = yard.add_stock(&laptop.read("drill-user-data")?)?;
+        drill.attach(&volume.device);
+        drill.switch_on()?;
         let drill = &yard.machines()[4];
         await_installation(yard, &[drill])?;
         yard.await_mesh(MESH_MAX, &[drill])?;
         let rows = follow(drill, &check_drill)?;
         let lines: Vec<&str> = rows.trim().lines().map(str::trim).collect();
         ensure!(lines.ends_with(&["1", "(1 row)"]), "{rows:?}");
+        let source = drill.shell("findmnt -no SOURCE --target /var/lib/postgresql/*/main/base")?;
+        ensure!(source == volume.device, "the database is on {source}");
         Ok(())
     })
 }
