@@ -79,9 +79,9 @@ fn operate(cluster: &Cluster, tables: u32, megabytes: u32) -> Result<()> {
     cluster.eventually(NEVER, "the dead node is removed", |_| {
         home.order(&["node", "remove", dead.name()]).map(drop)
     })?;
-    let _limit = join(cluster, home, new)?;
-    // The export is small, but the agent wants room for the whole database first.
+    // As with a data volume, the export goes to another disk.
     let _exports = SmallDisk::mount(&new.file("state/exports"), u64::from(megabytes) * 2 + 1024)?;
+    let _limit = join(cluster, home, new)?;
     cluster.eventually(NEVER, "it accepts the order", |_| {
         new.order(&["node", "reinit", new.name()]).map(drop)
     })?;

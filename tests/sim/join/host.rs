@@ -10,8 +10,8 @@ use pgaa_core::cluster::record::JoinPhase;
 use pgaa_core::cluster::roster::Roster;
 use pgaa_core::ids::{DataEpoch, Lsn, NodeId, Ordinal};
 use pgaa_core::join::{
-    CallError, Forward, JoinFailure, JoinHost, JoinLeaseRequest, JoinProblem, JoinResult,
-    LeaseAnswer, MemberStep, OtherMember, ServerFacts, StepAnswer, StepRequest,
+    CallError, ExportDisk, Forward, JoinFailure, JoinHost, JoinLeaseRequest, JoinProblem,
+    JoinResult, LeaseAnswer, MemberStep, OtherMember, ServerFacts, StepAnswer, StepRequest,
 };
 use pgaa_core::observed::Route;
 use pgaa_core::time::Mono;
@@ -486,6 +486,14 @@ impl JoinHost for Joiner {
             slot.map(|slot| Lsn(slot.confirmed))
         })?;
         Ok(confirmed.filter(|_| !anew))
+    }
+
+    fn export_disk(&self) -> JoinResult<ExportDisk> {
+        Ok(ExportDisk {
+            directory: String::new(),
+            free_bytes: u64::MAX,
+            has_database: true,
+        })
     }
 
     async fn export(&self) -> JoinResult<()> {

@@ -1,7 +1,7 @@
 //! The join's interface to its node, and its requests to members.
 
 use super::JoinFailure;
-use super::preflight::{JoinProblem, ServerFacts};
+use super::preflight::{ExportDisk, JoinProblem, ServerFacts};
 use crate::cluster::lifecycle::Stage;
 use crate::cluster::reachability::Reach;
 use crate::cluster::record::{JoinPhase, NodeRecord};
@@ -437,6 +437,8 @@ pub trait JoinHost: Sync {
         &self,
         member: &OtherMember,
     ) -> impl Future<Output = JoinResult<Option<Lsn>>> + Send;
+    /// Measures the file system that would take an export.
+    fn export_disk(&self) -> JoinResult<ExportDisk>;
     /// Exports what the own database holds, to a file that status names.
     fn export(&self) -> impl Future<Output = JoinResult<()>> + Send;
     /// Exports the changes of this node that a member has not applied, to a file that status names.

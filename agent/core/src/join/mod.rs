@@ -18,7 +18,7 @@ pub use host::{
     LeaseVerdict, MemberStep, OtherMember, POINTS, POINTS_OF_RESYNC, StepAnswer, StepRequest,
 };
 pub use lease::{Lease, RequesterState, StepRefusal};
-pub use preflight::{JoinProblem, ServerFacts, find_problems, find_remarks};
+pub use preflight::{ExportDisk, JoinProblem, ServerFacts, find_problems, find_remarks};
 pub use resync::{UNSENT, reinit_source};
 
 use crate::cluster::lifecycle::Stage;

@@ -44,6 +44,42 @@ pub struct ServerFacts {
     pub untrusted_code: Vec<String>,
 }
 
+impl ServerFacts {
+    /// Counts the database's space as free. A node drops its former data, or an abandoned copy, before it copies.
+    fn reclaim_database(&mut self) {
+        self.free_bytes = self
+            .free_bytes
+            .map(|it| it.saturating_add(self.database_bytes));
+    }
+}
+
+/// The file system that takes a node's exports.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ExportDisk {
+    /// The exports' directory.
+    pub directory: String,
+    /// The space that is available to the agent.
+    pub free_bytes: u64,
+    /// Is the data directory on the same file system?
+    pub has_database: bool,
+}
+
+impl ExportDisk {
+    /// An export can be as large as its database.
+    #[must_use]
+    pub fn shortage(&self, database_bytes: u64) -> Option<JoinProblem> {
+        (self.free_bytes < database_bytes).then(|| JoinProblem {
+            text: format!(
+                "the export of this database may take {} MiB in {}, and {} MiB are free",
+                database_bytes >> 20,
+                self.directory,
+                self.free_bytes >> 20
+            ),
+            command: format!("enlarge the disk of {}", self.directory),
+        })
+    }
+}
+
 /// A problem that blocks a join.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JoinProblem {
@@ -64,7 +100,8 @@ pub(super) async fn run_preflight<H: JoinHost>(
     members: &[OtherMember],
 ) -> Result<(), JoinFailure> {
     let theirs = try_join_all(members.iter().map(|m| facts_of(host, held, m)));
-    let (own, mut theirs) = try_join(host.facts(), theirs).await?;
+    let (mut own, mut theirs) = try_join(host.facts(), theirs).await?;
+    own.reclaim_database();
     // An empty node can wait for them.
     theirs
         .iter_mut()
@@ -97,7 +134,13 @@ pub(super) async fn run_resync_preflight<H: JoinHost>(
         facts.senders_free = facts.senders_free.saturating_add(edges);
         facts.workers_free = facts.workers_free.saturating_add(edges);
     }
+    let exports = host.export_disk()?;
+    // On the same disk, the export can take all that is reclaimed.
+    if !exports.has_database {
+        own.reclaim_database();
+    }
     let mut problems = find_problems(&own, source, &theirs);
+    problems.extend(exports.shortage(own.database_bytes));
     problems.extend(try_extensions(host, &own, source, &theirs).await?);
     for prepared in &own.prepared {
         problems.push(JoinProblem {

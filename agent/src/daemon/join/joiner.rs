@@ -12,8 +12,8 @@ use pgaa_core::cluster::record::JoinPhase;
 use pgaa_core::cluster::roster::Roster;
 use pgaa_core::ids::{DataEpoch, Lsn, NodeId, Ordinal, pglogical_node_name};
 use pgaa_core::join::{
-    CallError, Forward, JoinFailure, JoinHost, JoinLeaseRequest, JoinProblem, JoinResult,
-    LeaseAnswer, OtherMember, ServerFacts, StepAnswer, StepRequest,
+    CallError, ExportDisk, Forward, JoinFailure, JoinHost, JoinLeaseRequest, JoinProblem,
+    JoinResult, LeaseAnswer, OtherMember, ServerFacts, StepAnswer, StepRequest,
 };
 use pgaa_core::time::Mono;
 use std::collections::{BTreeMap, BTreeSet};
@@ -480,6 +480,10 @@ impl JoinHost for Joiner<'_> {
     async fn confirmed(&self, member: &OtherMember) -> JoinResult<Option<Lsn>> {
         let confirmed = resync::confirmed_position(self.0, (member.node, member.epoch)).await;
         confirmed.map_err(join_failure)
+    }
+
+    fn export_disk(&self) -> JoinResult<ExportDisk> {
+        resync::export_disk(self.0).map_err(join_failure)
     }
 
     async fn export(&self) -> JoinResult<()> {

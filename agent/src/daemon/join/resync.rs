@@ -11,8 +11,9 @@ use pgaa_core::cluster::lifecycle::Stage;
 use pgaa_core::cluster::record::JoinPhase;
 use pgaa_core::cluster::roster::Roster;
 use pgaa_core::ids::{DataEpoch, Lsn, NodeId, pglogical_node_name, subscription_name};
-use pgaa_core::join::UNSENT;
+use pgaa_core::join::{ExportDisk, UNSENT};
 use std::fs::File;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -131,14 +132,8 @@ pub(super) async fn export_database(node: &JoinContext) -> anyhow::Result<()> {
     let directory = export_directory(node)?;
     let file = directory.join(format!("{}.dump", node.clocks.wall().0));
     let needed = node.postgres.copier.join_facts(true).await?.database_bytes;
-    let disk = nix::sys::statvfs::statvfs(&directory).context("the disk can't be checked")?;
-    let free = disk.blocks_available().saturating_mul(disk.fragment_size());
-    if free < needed {
-        bail!(
-            "the export of this database to {} may take {needed} bytes, and {free} are free: the node is not \
-             emptied until you free enough space",
-            directory.display()
-        );
+    if let Some(problem) = export_disk(node)?.shortage(needed) {
+        bail!("{}: {}", problem.text, problem.command);
     }
     dump_readable(node, &directory.join(UNFINISHED)).await?;
     finish_export(&directory, &file)?;
@@ -207,6 +202,17 @@ pub(super) async fn export_unsent(
     );
     node.record_event(EventKind::Exported, text);
     Ok(())
+}
+
+pub(super) fn export_disk(node: &AgentState) -> anyhow::Result<ExportDisk> {
+    let directory = export_directory(node)?;
+    let disk = nix::sys::statvfs::statvfs(&directory).context("the disk can't be checked")?;
+    let device = |path: &Path| path.metadata().map(|it| it.dev()).ok();
+    Ok(ExportDisk {
+        free_bytes: disk.blocks_available().saturating_mul(disk.fragment_size()),
+        has_database: device(&directory) == device(&node.settings.postgres.data_dir),
+        directory: directory.display().to_string(),
+    })
 }
 
 fn export_directory(node: &AgentState) -> anyhow::Result<PathBuf> {

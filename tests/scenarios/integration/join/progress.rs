@@ -5,6 +5,8 @@ use anyhow::{Context, Result, ensure};
 use pgaa_harness::answers::await_answer;
 use pgaa_harness::cgroup::Limit;
 use pgaa_harness::cluster::Cluster;
+use pgaa_harness::command::call;
+use pgaa_harness::disk::SmallDisk;
 use pgaa_harness::node::Node;
 use pgaa_harness::scenario::play_unstarted;
 use pgaa_harness::session::Session;
@@ -113,6 +115,54 @@ fn a_node_with_many_tables_is_resynchronised_at_the_first_attempt() -> Result<()
         );
         await_answer(cluster, &all, "select name from t0_0", "kept")?;
         await_first_rows(cluster, &all)
+    })
+}
+
+/// Moves the data directory to a disk of its own, but leaves the WAL where there is room.
+fn mount_data_volume(node: &Node, size_mb: u64) -> Result<SmallDisk> {
+    let (data, moved, wal) = (node.data_directory(), node.file("moved"), node.file("wal"));
+    std::fs::rename(&data, &moved)?;
+    std::fs::rename(moved.join("pg_wal"), &wal)?;
+    std::os::unix::fs::symlink(&wal, moved.join("pg_wal"))?;
+    let disk = SmallDisk::mount(&data, size_mb)?;
+    call(
+        "cp",
+        &["-aT", &moved.to_string_lossy(), &data.to_string_lossy()],
+    )?;
+    Ok(disk)
+}
+
+#[test]
+fn a_half_full_data_volume_is_resynchronised_once_the_export_has_room() -> Result<()> {
+    play_unstarted(2, |cluster| {
+        let all @ [a, b] = cluster.each()?;
+        let (_data, exports) = (
+            mount_data_volume(b, 260)?,
+            SmallDisk::mount(&b.file("state/exports"), 10)?,
+        );
+        mesh(cluster, 2)?;
+        a.application_sql("create table bulk (id serial primary key, body text); alter table bulk alter body set storage plain")?;
+        for _ in 0..12 {
+            a.application_sql(
+                "insert into bulk (body) select repeat('x', 8000) from generate_series(1, 1280)",
+            )?;
+            a.order(&["wait", "--for=converged"])?;
+        }
+        cluster.eventually(JOIN_MAX, "b accepts the order", |_| {
+            b.order(&["node", "reinit", "b"]).map(drop)
+        })?;
+        cluster.eventually(JOIN_MAX, "b lacks room for the export", |_| {
+            b.tells("join_problem", "the export of this database may take")
+        })?;
+        ensure!(
+            !b.agent_log().contains("-> resyncing"),
+            "b has blocked its clients in vain"
+        );
+        exports.remount("size=300m")?;
+        cluster.eventually(JOIN_MAX, "b is copied again", |_| {
+            b.tells("exported", "").and(cluster.assembled())
+        })?;
+        await_answer(cluster, &all, "select count(*) from bulk", "15360")
     })
 }
 
