@@ -3,13 +3,22 @@
 use super::{Cause, PgBackRest, Priority, REQUEST_TIME_MAX};
 use crate::config::Repository;
 use anyhow::{Context, bail};
+use std::time::Duration;
 use uuid::Uuid;
+
+/// Each request has this long, so a silent repository fails soon and a slow one passes. A member before 0.5.0 waits 30 s for the answer.
+const SILENCE_MAX: Duration = Duration::from_secs(22);
+
+async fn await_step<T>(request: impl Future<Output = T>) -> anyhow::Result<T> {
+    let answer = tokio::time::timeout(SILENCE_MAX, request).await.ok();
+    answer.context("the repository doesn't answer: check backup.endpoint and backup.port")
+}
 
 impl PgBackRest {
     /// Fails unless pgBackRest accepts the options, and can read and write the repository. The configuration must be written.
     pub async fn try_repository(&self) -> anyhow::Result<()> {
         self.try_options().await?;
-        self.info(None).await?;
+        await_step(self.info(None)).await??;
         if self.settings.restore.is_drill {
             return Ok(());
         }
@@ -32,9 +41,8 @@ impl PgBackRest {
                 .with_context(failed);
         }
         let path = format!("coverage/trial-{}", Uuid::new_v4());
-        self.put(&path, &"trial").await?;
-        self.run(&["repo-rm", &path], &[], REQUEST_TIME_MAX, Priority::Usual)
-            .await?;
+        await_step(self.put(&path, &"trial")).await??;
+        await_step(self.run(&["repo-rm", &path], &[], REQUEST_TIME_MAX, Priority::Usual)).await??;
         Ok(())
     }
 
@@ -42,9 +50,7 @@ impl PgBackRest {
     async fn try_options(&self) -> anyhow::Result<()> {
         let options = ["--stanza=pgaa-trial", "--pg1-path=/nonexistent"].map(str::to_owned);
         for command in [&["backup"][..], &["archive-push", "/nonexistent/segment"]] {
-            match self
-                .run(command, &options, REQUEST_TIME_MAX, Priority::Usual)
-                .await
+            match await_step(self.run(command, &options, REQUEST_TIME_MAX, Priority::Usual)).await?
             {
                 Err(error) if error.cause() == Some(Cause::Configuration) => {
                     return Err(error.into());
@@ -52,14 +58,13 @@ impl PgBackRest {
                 Ok(_) | Err(_) => {}
             }
         }
-        let listed = self
-            .run(
-                &["repo-ls", "pgaa-trial"],
-                &[],
-                REQUEST_TIME_MAX,
-                Priority::Usual,
-            )
-            .await?;
+        let list = self.run(
+            &["repo-ls", "pgaa-trial"],
+            &[],
+            REQUEST_TIME_MAX,
+            Priority::Usual,
+        );
+        let listed = await_step(list).await??;
         if let Some(warning) = listed.config_warning {
             bail!("pgbackrest: {warning}; correct backup.options");
         }

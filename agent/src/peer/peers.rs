@@ -44,8 +44,8 @@ use zeroize::Zeroizing;
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// The timeout for a lease: the member writes it to disk first.
 const LEASE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The timeout for a trial of settings.
-const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
+/// The timeout for a trial of settings, which can make six requests to the backups' repository.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(150);
 /// For a call whose work grows with data or load. The member's statements have their own deadlines, and keepalives detect its silence.
 pub(super) const WORK_TIMEOUT: Duration = Duration::from_hours(24);
 /// The timeout for a restart of a member's server; a little less than the command line waits.

@@ -11,11 +11,6 @@ use crate::postgres::instance::{held, next_start};
 use anyhow::{Context, bail, ensure};
 use pgaa_core::cluster::mesh_config::MeshConfig;
 use std::net::TcpListener;
-use std::time::Duration;
-use tokio::time::timeout;
-
-/// The member that asks waits for 30 s.
-const REPOSITORY_MAX: Duration = Duration::from_secs(22);
 
 fn definite_refusal(error: impl Into<anyhow::Error>) -> Refusal {
     Refusal::new(REFUSED, &format!("{:#}", error.into()))
@@ -123,9 +118,5 @@ async fn try_backups(current: &Settings, next: &Loaded) -> Result<(), Refusal> {
         .map_err(inconclusive_refusal)?;
     tool.write_config(None).map_err(definite_refusal)?;
     tool.version().await.map_err(inconclusive_refusal)?;
-    let tried = timeout(REPOSITORY_MAX, tool.try_repository()).await.ok();
-    tried
-        .context("the repository doesn't answer: check backup.endpoint and backup.port")
-        .flatten()
-        .map_err(definite_refusal)
+    tool.try_repository().await.map_err(definite_refusal)
 }
