@@ -1,9 +1,35 @@
-//! Numbers as people read them: ages, times, bytes, the error of a clock.
+//! Text as people read it: wrapped lines, ages, times, bytes, the error of a clock.
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use pgaa_core::clock::{ClockReading, ClockVerdict};
 use pgaa_core::time::Wall;
+
+/// Breaks text at blanks into lines of at most `room` characters; a longer word is broken too.
+#[must_use]
+pub fn wrap_text(text: &str, room: usize) -> Vec<String> {
+    let mut lines = vec![String::new()];
+    let mut used = 0;
+    for word in text.split_whitespace() {
+        let letters: Vec<char> = word.chars().collect();
+        for (index, piece) in letters.chunks(room.max(1)).enumerate() {
+            let fits = used + usize::from(used > 0) + piece.len() <= room && index == 0;
+            if !fits && used > 0 {
+                lines.push(String::new());
+                used = 0;
+            }
+            if let Some(line) = lines.last_mut() {
+                if used > 0 {
+                    line.push(' ');
+                    used += 1;
+                }
+                line.extend(piece);
+                used += piece.len();
+            }
+        }
+    }
+    lines
+}
 
 /// "now", "12 s", "5 min", "3 h", "2 d".
 #[must_use]

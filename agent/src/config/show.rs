@@ -4,6 +4,7 @@ use super::fragment::SettingValue;
 use super::keys::{ConfigKey, Default, KEYS, PARAMETERS, PARAMETERS_DOC};
 use super::problem::SettingOrigin;
 use super::sources::Merged;
+use crate::words::wrap_text;
 use std::fmt::Write;
 
 /// Every key with the value that counts, as TOML. A comment names the source of each value that somebody has set: above
@@ -116,7 +117,7 @@ pub fn sample_file() -> String {
             let _ = writeln!(text, "\n[{of}]");
             section = of;
         }
-        for line in wrap_words(&format!("{} {}", key.doc, describe_default(key)), 76) {
+        for line in wrap_text(&format!("{} {}", key.doc, describe_default(key)), 76) {
             let _ = writeln!(text, "# {line}");
         }
         // Without seeds nobody is found, so the sample sets them although a mesh of one needs none.
@@ -126,25 +127,10 @@ pub fn sample_file() -> String {
         let _ = writeln!(text, "{comment}{leaf} = {}", key.example);
     }
     let _ = writeln!(text, "\n[{PARAMETERS}]");
-    for line in wrap_words(PARAMETERS_DOC, 76) {
+    for line in wrap_text(PARAMETERS_DOC, 76) {
         let _ = writeln!(text, "# {line}");
     }
     text + "# shared_preload_libraries = \"pg_stat_statements\"\n"
-}
-
-fn wrap_words(text: &str, columns: usize) -> Vec<String> {
-    let mut lines = vec![String::new()];
-    for word in text.split_whitespace() {
-        match lines.last_mut() {
-            Some(line) if line.is_empty() => line.push_str(word),
-            Some(line) if line.len() + 1 + word.len() <= columns => {
-                line.push(' ');
-                line.push_str(word);
-            }
-            Some(_) | None => lines.push(word.to_owned()),
-        }
-    }
-    lines
 }
 
 /// The section CONFIGURATION of the manual page, as roff.

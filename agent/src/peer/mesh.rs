@@ -56,22 +56,20 @@ impl Guard {
             return Err(unproven_status(Unproven::OtherAuthority));
         }
         let Some(cluster) = self.credentials.cluster() else {
-            return Err(refusal_status(&Refusal::new(
+            return Err(Status::from(Refusal::new(
                 "not_a_member",
                 "this node is in no cluster yet",
             )));
         };
         if proven.name.cluster != cluster {
             let text = format!("this is cluster {cluster}, not {}", proven.name.cluster);
-            return Err(refusal_status(&Refusal::new("other_cluster", &text)));
+            return Err(Status::from(Refusal::new("other_cluster", &text)));
         }
         if proven.name.node == self.credentials.node() {
             let text = "the caller has the UUID of this node: one is a copy of the other";
-            return Err(refusal_status(&Refusal::new("twin", text)));
+            return Err(Status::from(Refusal::new("twin", text)));
         }
-        self.host
-            .admits(proven.name.node, info.peer_key)
-            .map_err(|refusal| refusal_status(&refusal))?;
+        self.host.admits(proven.name.node, info.peer_key)?;
         Ok(proven.name.node)
     }
 }
@@ -88,13 +86,17 @@ fn unproven_status(why: Unproven) -> Status {
     status_with_reason(Code::Unauthenticated, "unproven", &text)
 }
 
-/// A refusal as a status that `refusal_of` reads back.
-fn refusal_status(refusal: &Refusal) -> Status {
-    status_with_reason(Code::PermissionDenied, &refusal.code, &refusal.message)
+/// `refusal_of` reads it back.
+impl From<Refusal> for Status {
+    fn from(refusal: Refusal) -> Status {
+        status_with_reason(Code::PermissionDenied, &refusal.code, &refusal.message)
+    }
 }
 
-fn malformed_status(bad: &BadMessage) -> Status {
-    status_with_reason(Code::InvalidArgument, "malformed", &bad.to_string())
+impl From<BadMessage> for Status {
+    fn from(bad: BadMessage) -> Status {
+        status_with_reason(Code::InvalidArgument, "malformed", &bad.to_string())
+    }
 }
 
 fn status_with_reason(code: Code, reason: &str, message: &str) -> Status {
@@ -121,12 +123,10 @@ impl wire::mesh_server::Mesh for MeshService {
     ) -> Reply<wire::ExchangeReply> {
         let from = caller(&request)?;
         let requested = request.into_inner();
-        let have =
-            convert::decode_versions(requested.have).map_err(|bad| malformed_status(&bad))?;
-        let offer =
-            convert::decode_roster(requested.offer).map_err(|bad| malformed_status(&bad))?;
+        let have = convert::decode_versions(requested.have)?;
+        let offer = convert::decode_roster(requested.offer)?;
         let answer = self.host.exchange(from, have, offer).await;
-        let (roster, want) = answer.map_err(|refusal| refusal_status(&refusal))?;
+        let (roster, want) = answer?;
         Ok(Response::new(wire::ExchangeReply {
             roster: Some(convert::encode_roster(&roster)),
             want: want.into_iter().map(convert::encode_node).collect(),
@@ -138,11 +138,7 @@ impl wire::mesh_server::Mesh for MeshService {
         request: Request<wire::CatalogRequest>,
     ) -> Reply<wire::CatalogReply> {
         caller(&request)?;
-        let catalog = self
-            .host
-            .catalog()
-            .await
-            .map_err(|refusal| refusal_status(&refusal))?;
+        let catalog = self.host.catalog().await?;
         Ok(Response::new(convert::encode_catalog(&catalog)))
     }
 
@@ -169,11 +165,10 @@ impl wire::mesh_server::Mesh for MeshService {
             .take()
             .map(convert::decode_sent_keys)
             .transpose();
-        let keys = keys.map_err(|bad| malformed_status(&bad))?;
-        let question =
-            convert::decode_membership_request(requested).map_err(|bad| malformed_status(&bad))?;
+        let keys = keys?;
+        let question = convert::decode_membership_request(requested)?;
         let answer = self.host.membership(from, question, keys).await;
-        let answer = answer.map_err(|refusal| refusal_status(&refusal))?;
+        let answer = answer?;
         Ok(Response::new(convert::encode_membership_answer(&answer)))
     }
 
@@ -181,16 +176,15 @@ impl wire::mesh_server::Mesh for MeshService {
         let from = caller(&request)?;
         let requested = request.into_inner();
         let answer = self.host.fetch_keys(from, &requested.csr_der).await;
-        let answer = answer.map_err(|refusal| refusal_status(&refusal))?;
+        let answer = answer?;
         Ok(Response::new(convert::encode_keys_answer(&answer)))
     }
 
     async fn exchange_tokens(&self, request: Request<wire::TokenSet>) -> Reply<wire::TokenSet> {
         let from = caller(&request)?;
-        let theirs =
-            convert::decode_tokens(request.into_inner()).map_err(|bad| malformed_status(&bad))?;
+        let theirs = convert::decode_tokens(request.into_inner())?;
         let ours = self.host.exchange_tokens(from, theirs).await;
-        let ours = ours.map_err(|refusal| refusal_status(&refusal))?;
+        let ours = ours?;
         Ok(Response::new(convert::encode_tokens(&ours)))
     }
 
@@ -199,11 +193,7 @@ impl wire::mesh_server::Mesh for MeshService {
         request: Request<wire::AuthorityRequest>,
     ) -> Reply<wire::AuthorityReply> {
         let from = caller(&request)?;
-        let answer = self
-            .host
-            .authority(from)
-            .await
-            .map_err(|refusal| refusal_status(&refusal))?;
+        let answer = self.host.authority(from).await?;
         Ok(Response::new(wire::AuthorityReply {
             key_pkcs8: answer.key_pkcs8.to_vec(),
             ca_der: answer.ca_der,
@@ -212,13 +202,8 @@ impl wire::mesh_server::Mesh for MeshService {
 
     async fn lease(&self, request: Request<wire::LeaseRequest>) -> Reply<wire::LeaseReply> {
         let from = caller(&request)?;
-        let question = convert::decode_join_lease_request(request.into_inner())
-            .map_err(|bad| malformed_status(&bad))?;
-        let answer = self
-            .host
-            .lease(from, question)
-            .await
-            .map_err(|refusal| refusal_status(&refusal))?;
+        let question = convert::decode_join_lease_request(request.into_inner())?;
+        let answer = self.host.lease(from, question).await?;
         Ok(Response::new(convert::encode_lease_answer(&answer)))
     }
 
@@ -227,10 +212,9 @@ impl wire::mesh_server::Mesh for MeshService {
         request: Request<wire::JoinStepRequest>,
     ) -> Reply<wire::JoinStepReply> {
         let from = caller(&request)?;
-        let question = convert::decode_step_request(request.into_inner())
-            .map_err(|bad| malformed_status(&bad))?;
+        let question = convert::decode_step_request(request.into_inner())?;
         let answer = self.host.join_step(from, question).await;
-        let answer = answer.map_err(|refusal| refusal_status(&refusal))?;
+        let answer = answer?;
         Ok(Response::new(convert::encode_step_answer(&answer)))
     }
 
@@ -240,27 +224,26 @@ impl wire::mesh_server::Mesh for MeshService {
     ) -> Reply<wire::CompareReply> {
         caller(&request)?;
         let asked = convert::decode_table_compare_request(request.into_inner());
-        let (table, question) = asked.map_err(|bad| malformed_status(&bad))?;
+        let (table, question) = asked?;
         let answer = self.host.compare(&table, question).await;
-        let answer = answer.map_err(|refusal| refusal_status(&refusal))?;
+        let answer = answer?;
         Ok(Response::new(convert::encode_compare_answer(&answer)))
     }
 
     async fn check_rows(&self, request: Request<wire::CheckRequest>) -> Reply<wire::CheckReply> {
         caller(&request)?;
         let asked = convert::decode_row_check_request(request.into_inner());
-        let (table, question) = asked.map_err(|bad| malformed_status(&bad))?;
+        let (table, question) = asked?;
         let answer = self.host.check_rows(&table, question).await;
-        let answer = answer.map_err(|refusal| refusal_status(&refusal))?;
+        let answer = answer?;
         Ok(Response::new(convert::encode_check_answer(&answer)))
     }
 
     async fn vouch(&self, request: Request<wire::VouchRequest>) -> Reply<wire::VouchReply> {
         let from = caller(&request)?;
-        let claim =
-            convert::decode_claim(request.into_inner()).map_err(|bad| malformed_status(&bad))?;
+        let claim = convert::decode_claim(request.into_inner())?;
         let answer = self.host.vouch(from, claim).await;
-        let run = answer.map_err(|refusal| refusal_status(&refusal))?;
+        let run = answer?;
         Ok(Response::new(wire::VouchReply { run }))
     }
 
@@ -269,10 +252,9 @@ impl wire::mesh_server::Mesh for MeshService {
         request: Request<wire::SchemaLeaseRequest>,
     ) -> Reply<wire::SchemaLeaseReply> {
         let from = caller(&request)?;
-        let question = convert::decode_schema_request(request.into_inner())
-            .map_err(|bad| malformed_status(&bad))?;
+        let question = convert::decode_schema_request(request.into_inner())?;
         let answer = self.host.schema_lease(from, question).await;
-        let answer = answer.map_err(|refusal| refusal_status(&refusal))?;
+        let answer = answer?;
         Ok(Response::new(convert::encode_schema_answer(&answer)))
     }
 
@@ -281,10 +263,9 @@ impl wire::mesh_server::Mesh for MeshService {
         request: Request<wire::HomeLeaseRequest>,
     ) -> Reply<wire::HomeLeaseReply> {
         let from = caller(&request)?;
-        let (question, mode) = convert::decode_home_request(request.get_ref())
-            .map_err(|bad| malformed_status(&bad))?;
+        let (question, mode) = convert::decode_home_request(request.get_ref())?;
         let answer = self.host.home_lease(from, question, mode).await;
-        let answer = answer.map_err(|refusal| refusal_status(&refusal))?;
+        let answer = answer?;
         Ok(Response::new(convert::encode_home_answer(answer)))
     }
 
@@ -293,12 +274,8 @@ impl wire::mesh_server::Mesh for MeshService {
         request: Request<wire::MoveHomeRequest>,
     ) -> Reply<wire::MoveHomeReply> {
         caller(&request)?;
-        let to = convert::decode_node("to", &request.get_ref().to)
-            .map_err(|bad| malformed_status(&bad))?;
-        self.host
-            .move_home(to)
-            .await
-            .map_err(|refusal| refusal_status(&refusal))?;
+        let to = convert::decode_node("to", &request.get_ref().to)?;
+        self.host.move_home(to).await?;
         Ok(Response::new(wire::MoveHomeReply {}))
     }
 
@@ -307,11 +284,10 @@ impl wire::mesh_server::Mesh for MeshService {
         request: Request<wire::ConfigureRequest>,
     ) -> Reply<wire::ConfigureReply> {
         caller(&request)?;
-        let question = convert::decode_config_request(request.into_inner())
-            .map_err(|bad| malformed_status(&bad))?;
+        let question = convert::decode_config_request(request.into_inner())?;
         let applied = self.host.configure(question).await;
         let cut = |it: Refusal| {
-            refusal_status(&Refusal::new(
+            Status::from(Refusal::new(
                 &it.code,
                 &convert::text_of_refusal(&it.message),
             ))
@@ -323,8 +299,7 @@ impl wire::mesh_server::Mesh for MeshService {
 
     async fn silence(&self, request: Request<wire::SilenceRequest>) -> Reply<wire::SilenceReply> {
         caller(&request)?;
-        let member = convert::decode_node("member", &request.get_ref().member)
-            .map_err(|bad| malformed_status(&bad))?;
+        let member = convert::decode_node("member", &request.get_ref().member)?;
         let is_silent = self.host.is_silent(member).await;
         Ok(Response::new(wire::SilenceReply { is_silent }))
     }

@@ -7,7 +7,7 @@
 use super::client::error::{SqlError, error_chain};
 use super::client::purpose::Purpose;
 use super::client::session::ServerAddress;
-use super::client::session::{Session, column, scalar, sql};
+use super::client::session::{Session, column, scalar, sql, to_lsn};
 use super::instance::audit::{self, Audit};
 use super::instance::required::RequiredSettings;
 use super::instance::setting_rows;
@@ -18,7 +18,7 @@ use crate::clock::Clocks;
 use crate::postgres::client::pool::{Pool, supported_format};
 use crate::postgres::ddl::Ddl;
 use crate::postgres::replication::Replication;
-use pgaa_core::ids::{DataEpoch, Lsn, NodeId};
+use pgaa_core::ids::{DataEpoch, NodeId};
 use pgaa_core::observed::storage::StorageFacts;
 use pgaa_core::observed::{
     Fact, HeartbeatFacts, PostgresFacts, RoleFacts, SlotFacts, SubscriptionFacts,
@@ -30,7 +30,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio_postgres::Row;
-use tokio_postgres::types::{Json, PgLsn};
+use tokio_postgres::types::Json;
 use uuid::Uuid;
 
 /// The maximum age of an observation's slow part. Bounds how late a change is seen that leaves no trace in the
@@ -206,14 +206,16 @@ impl Observer {
                 connect_for_observation(&self.pool.address, &self.pool.database).await
             }
         };
-        let glance = ObservationContext {
+        let context = ObservationContext {
             clocks,
             now,
             prepared: false,
         };
         let mut connection = connection?;
         // After an error the session is dropped: what state it is in isn't known.
-        let facts = self.read_facts(&mut watch, &mut connection, glance).await?;
+        let facts = self
+            .read_facts(&mut watch, &mut connection, context)
+            .await?;
         watch.session = Some(connection);
         Ok(facts)
     }
@@ -222,7 +224,7 @@ impl Observer {
         &self,
         watch: &mut ObservationCache,
         connection: &mut ObservationSession,
-        mut glance: ObservationContext,
+        mut context: ObservationContext,
     ) -> Result<PostgresFacts, SqlError> {
         let session = &connection.session;
         if !connection.prepared {
@@ -238,7 +240,7 @@ impl Observer {
                 // The tables of the database "postgres" are nobody's business.
                 if connection.in_mesh {
                     let print = read_fingerprint(session, false).await?;
-                    self.refresh_structure(watch, session, print, glance, &mut facts)
+                    self.refresh_structure(watch, session, print, context, &mut facts)
                         .await?;
                 }
                 return Ok(facts);
@@ -278,7 +280,7 @@ impl Observer {
         let changes = changes.map(|(count, loaded)| (before.map_or(count, |it| it.0), loaded));
         facts.catalog_changes = changes.as_ref().map(|(count, _)| *count);
         let committed = self
-            .committed_facts(session, known, (activity, changes), glance.now)
+            .committed_facts(session, known, (activity, changes), context.now)
             .await?;
         connection.prepared = ours;
         facts.activity = Some(activity);
@@ -301,13 +303,13 @@ impl Observer {
                 receiver.add_to(&mut subscription.order);
             }
         }
-        facts.heartbeats = stamp_heartbeats(&mut watch.heard, heartbeats, glance.now);
-        glance.prepared = true;
+        facts.heartbeats = stamp_heartbeats(&mut watch.heard, heartbeats, context.now);
+        context.prepared = true;
         // An update of the extension may bring functions that everybody may execute.
         let extension = facts.pglogical.as_deref().unwrap_or_default();
         let fingerprint = format!("{} {extension}", committed.fingerprint);
         watch.committed = Some(committed);
-        self.refresh_structure(watch, session, fingerprint, glance, &mut facts)
+        self.refresh_structure(watch, session, fingerprint, context, &mut facts)
             .await?;
         facts.queued_indexes = self.ddl.queued_indexes(session).await?;
         if self.pool.migrated.load(Ordering::Relaxed) {
@@ -358,10 +360,10 @@ impl Observer {
         watch: &mut ObservationCache,
         session: &Session,
         fingerprint: String,
-        glance: ObservationContext,
+        context: ObservationContext,
         facts: &mut PostgresFacts,
     ) -> Result<(), SqlError> {
-        let ObservationContext { now, prepared, .. } = glance;
+        let ObservationContext { now, prepared, .. } = context;
         let fresh = watch.slow.as_mut().is_some_and(|slow| {
             let age = now.since(slow.read_at);
             let rest = match slow.fingerprint == fingerprint {
@@ -382,7 +384,7 @@ impl Observer {
                 ..slow.catalog
             });
             let catalog = self
-                .catalog_or_fallback(&mut watch.fallback, session, known, (glance, facts))
+                .catalog_or_fallback(&mut watch.fallback, session, known, (context, facts))
                 .await?;
             let (audit, backstop_bytes) = read_audit(session, watch.needed.as_ref()).await?;
             let slow = SlowFacts {
@@ -437,23 +439,23 @@ impl Observer {
         fallback: &mut Option<(CatalogFacts, Option<Mono>)>,
         session: &Session,
         known: Option<CatalogFacts>,
-        (glance, facts): (ObservationContext, &PostgresFacts),
+        (context, facts): (ObservationContext, &PostgresFacts),
     ) -> Result<CatalogFacts, SqlError> {
         let is_member = facts.local_node.is_some() && !self.pool.is_copying.load(Ordering::Relaxed);
         fallback.take_if(|_| !is_member);
         if let Some((last, _)) = fallback
             .as_ref()
-            .filter(|(_, retry_at)| Some(glance.now) < *retry_at)
+            .filter(|(_, retry_at)| Some(context.now) < *retry_at)
         {
             return Ok(last.clone());
         }
         match (
-            self.catalog_facts(session, known, glance, facts).await,
+            self.catalog_facts(session, known, context, facts).await,
             fallback.as_mut(),
         ) {
             (Err(SqlError::TimedOut { .. }), Some((last, retry_at))) => {
-                let now = glance.clocks.mono();
-                *retry_at = Some(now.plus(now.since(glance.now) * REREAD_SHARE));
+                let now = context.clocks.mono();
+                *retry_at = Some(now.plus(now.since(context.now) * REREAD_SHARE));
                 Ok(last.clone())
             }
             (read, _) => read.inspect(|it| *fallback = is_member.then(|| (it.clone(), None))),
@@ -465,14 +467,14 @@ impl Observer {
         &self,
         session: &Session,
         known: Option<CatalogFacts>,
-        glance: ObservationContext,
+        context: ObservationContext,
         facts: &PostgresFacts,
     ) -> Result<CatalogFacts, SqlError> {
         let ObservationContext {
             clocks,
             now,
             prepared,
-        } = glance;
+        } = context;
         let migrated = self.pool.migrated.load(Ordering::Relaxed);
         let version = facts.activity.map(|activity| (activity, migrated));
         let is_current = |known: &CatalogFacts| {
@@ -568,10 +570,6 @@ async fn connect_for_observation(
         }
         Err(error) => Err(error),
     }
-}
-
-fn to_lsn(position: PgLsn) -> Lsn {
-    Lsn(position.into())
 }
 
 /// Fills in what the server says of itself; returns whether our schema is there.

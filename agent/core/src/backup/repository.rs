@@ -99,7 +99,7 @@ pub fn with_announcements(
     announcement_of: &dyn Fn(&Stanza) -> Option<BackupAnnouncement>,
 ) -> Vec<StanzaContents> {
     for contents in &mut contents {
-        let Some(said) = announcement_of(&contents.stanza).and_then(|word| word.coverage()) else {
+        let Some(said) = announcement_of(&contents.stanza).and_then(|it| it.coverage()) else {
             continue;
         };
         // The record of a node that has failed may be older than what it has stored.
@@ -176,15 +176,6 @@ pub fn gaps_between(windows: &[RestoreWindow]) -> Vec<Gap> {
     gaps
 }
 
-/// The window that holds this moment, if any: the one that reaches furthest.
-#[must_use]
-pub fn window_at(windows: &[RestoreWindow], at: Wall) -> Option<&RestoreWindow> {
-    windows
-        .iter()
-        .filter(|window| window.from <= at && at <= window.until)
-        .max_by_key(|window| window.until)
-}
-
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
@@ -241,8 +232,6 @@ pub(crate) mod tests {
             until: Wall(140),
         };
         assert_eq!(gaps_between(&found), [gap]);
-        assert!(window_at(&found, Wall(120)).is_none());
-        assert_eq!(window_at(&found, Wall(20)), found.first());
     }
 
     #[test]
@@ -263,12 +252,12 @@ pub(crate) mod tests {
     fn wal_behind_a_gap_that_no_backup_notes_yet_is_no_part_of_a_window() {
         let said = |gap_since: Option<i64>| {
             let own = stanza(1, vec![backup(10, 20, None)], Some(100));
-            let word = BackupAnnouncement {
+            let announcement = BackupAnnouncement {
                 archived_until: Some(Wall(90)),
                 gap_since: gap_since.map(Wall),
                 ..BackupAnnouncement::default()
             };
-            let said = with_announcements(vec![own], &|_| Some(word.clone()));
+            let said = with_announcements(vec![own], &|_| Some(announcement.clone()));
             spans(&restore_windows(&said))
         };
         assert_eq!(said(None), [(20, 90)], "the file's time stands in");
@@ -297,8 +286,7 @@ pub(crate) mod tests {
         let second = stanza(2, vec![backup(100, 120, None)], Some(200));
         let found = restore_windows(&[first, second]);
         assert_eq!(gaps_between(&found), []);
-        let at = window_at(&found, Wall(130)).map(|window| window.until);
-        assert_eq!(at, Some(Wall(200)));
+        assert_eq!(spans(&found), [(20, 150), (120, 200)]);
     }
 
     #[test]

@@ -91,14 +91,6 @@ pub struct LostReport {
 }
 
 impl LostReport {
-    /// Is every row still what it was?
-    #[must_use]
-    pub fn nothing_lost(&self) -> bool {
-        let whole =
-            |table: &LostTable| table.deleted == 0 && table.changed == 0 && table.problem.is_none();
-        self.tables.iter().all(whole)
-    }
-
     /// Rows that are gone, and rows with other values, in all tables.
     #[must_use]
     pub fn totals(&self) -> (u64, u64) {
@@ -136,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_that_could_not_be_compared_is_not_whole() {
+    fn the_totals_count_deleted_and_changed_rows() {
         let mut report = LostReport {
             schema_version: 1,
             target: Target::Latest,
@@ -145,14 +137,12 @@ mod tests {
             backup: String::new(),
             tables: vec![LostTable::default()],
         };
-        assert!(report.nothing_lost());
-        report.tables[0].problem = Some("no".to_owned());
-        assert!(!report.nothing_lost());
+        assert_eq!(report.totals(), (0, 0));
         report.tables[0] = LostTable {
             deleted: 2,
             changed: 1,
             ..LostTable::default()
         };
-        assert_eq!((report.totals(), report.nothing_lost()), ((2, 1), false));
+        assert_eq!(report.totals(), (2, 1));
     }
 }

@@ -29,16 +29,6 @@ impl SchemaProgress {
     pub fn has_run(&self, author: NodeId, number: i64) -> bool {
         self.newest.get(&author) >= Some(&number)
     }
-
-    /// The nodes of which another server has run changes that this one lacks.
-    #[must_use]
-    pub fn lacking_authors(&self, other: &SchemaProgress) -> Vec<NodeId> {
-        let lacking = other
-            .newest
-            .iter()
-            .filter(|(author, number)| !self.has_run(**author, **number));
-        lacking.map(|(author, _)| *author).collect()
-    }
 }
 
 /// How a schema change of another node relates to those that were run here. Of several in one transaction the

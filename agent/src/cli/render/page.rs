@@ -1,5 +1,6 @@
 //! A page of text of some width, with or without colour.
 
+use crate::words::wrap_text;
 use jiff::tz::TimeZone;
 use std::fmt::Write;
 
@@ -133,30 +134,4 @@ pub fn sanitize_text(text: &str) -> String {
         c => c,
     };
     text.chars().map(shown).collect()
-}
-
-/// Breaks text at blanks into lines of at most `room` characters; a longer word is broken too.
-#[must_use]
-pub fn wrap_text(text: &str, room: usize) -> Vec<String> {
-    let mut lines = vec![String::new()];
-    let mut used = 0;
-    for word in text.split_whitespace() {
-        let letters: Vec<char> = word.chars().collect();
-        for (index, piece) in letters.chunks(room.max(1)).enumerate() {
-            let fits = used + usize::from(used > 0) + piece.len() <= room && index == 0;
-            if !fits && used > 0 {
-                lines.push(String::new());
-                used = 0;
-            }
-            if let Some(line) = lines.last_mut() {
-                if used > 0 {
-                    line.push(' ');
-                    used += 1;
-                }
-                line.extend(piece);
-                used += piece.len();
-            }
-        }
-    }
-    lines
 }

@@ -134,9 +134,9 @@ fn without_colour_no_escape_reaches_the_terminal_and_with_it_only_ours() {
 
 #[test]
 fn long_words_are_broken_and_nothing_is_lost() {
-    let lines = page::wrap_text("a bb abcdefghij c", 4);
+    let lines = crate::words::wrap_text("a bb abcdefghij c", 4);
     assert_eq!(lines, ["a bb", "abcd", "efgh", "ij c"]);
-    assert_eq!(page::wrap_text("", 4), [""]);
+    assert_eq!(crate::words::wrap_text("", 4), [""]);
 }
 
 #[test]

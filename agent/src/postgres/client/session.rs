@@ -9,6 +9,7 @@ use crate::deadlines::TimedAttempt;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use pgaa_core::deadline::Patience;
+use pgaa_core::ids::Lsn;
 use std::any::Any;
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -16,8 +17,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::sync::{oneshot, watch};
 use tokio_postgres::row::RowIndex;
-use tokio_postgres::types::FromSql;
-use tokio_postgres::types::ToSql;
+use tokio_postgres::types::{FromSql, PgLsn, ToSql};
 use tokio_postgres::{Client, Config, CopyInSink, NoTls, Row, Statement};
 
 /// The name every connection of ours shows in `pg_stat_activity`.
@@ -465,4 +465,8 @@ pub(in crate::postgres) fn column<'r, T: FromSql<'r>>(
         what,
         found: format!("column {index} can't be read: {error}"),
     })
+}
+
+pub(in crate::postgres) fn to_lsn(position: PgLsn) -> Lsn {
+    Lsn(position.into())
 }

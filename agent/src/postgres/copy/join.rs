@@ -5,7 +5,7 @@
 use super::Copier;
 use crate::postgres::client::error::{SqlError, error_chain};
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{column, scalar, sql};
+use crate::postgres::client::session::{column, scalar, sql, to_lsn};
 use crate::postgres::rows::deletes::DELETES_SLOT;
 use pgaa_core::ids::{DataEpoch, Lsn, NodeId};
 use pgaa_core::join::ServerFacts;
@@ -24,10 +24,6 @@ const GONE_WITHIN: Duration = Duration::from_secs(30);
 
 /// The age in seconds from which transactions are reported to a joiner, whose slots wait for them.
 const BLOCKER_AGE_S: f64 = 60.0;
-
-fn to_lsn(position: PgLsn) -> Lsn {
-    Lsn(position.into())
-}
 
 impl Copier {
     /// Reads the local server's facts, as a joiner or as a member.

@@ -11,7 +11,7 @@
 use super::Replication;
 use crate::postgres::client::error::SqlError;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{Params, Session, column, scalar, sql};
+use crate::postgres::client::session::{Params, Session, column, scalar, sql, to_lsn};
 use crate::postgres::{OWN_SET, SUBSCRIBED_SETS};
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill};
@@ -58,10 +58,6 @@ pub struct RetiredOrigin {
     pub number: u32,
     /// The name under which the number is held.
     pub name: String,
-}
-
-fn to_lsn(position: PgLsn) -> Lsn {
-    Lsn(position.into())
 }
 
 impl Replication {

@@ -34,6 +34,7 @@ const FILES: &[Sql] = files![
     "merge/states",
     "keys/triggers",
     "conflicts/record",
+    "conflicts/suspects",
     "security/run_as",
     "security/applied_code",
     "security/why_refused",
@@ -148,6 +149,8 @@ pub(super) async fn install(session: &Session, found: u32) -> Result<(), SqlErro
     let source = source.finish().as_ref().to_vec();
     let store = sql!("functions_checksum");
     if session.optional_row(&store, &[&source]).await?.is_some() {
+        // Its process would keep all of them compiled, in about 20 MB.
+        session.mark_dirty();
         for file in &files {
             session.script(file.name, file.text).await?;
         }

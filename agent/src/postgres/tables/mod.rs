@@ -316,24 +316,6 @@ impl Tables {
         self.pool.note_change();
         Ok(())
     }
-
-    /// Takes a table out of the replication set; returns false when it was not in it. Its rows
-    /// stay, here and elsewhere.
-    pub async fn remove_table(&self, name: &str) -> Result<bool, SqlError> {
-        let session = self.pool.take(Purpose::Long).await?;
-        session.begin().await?;
-        let Some((oid, replicated)) = find_table(&session, name).await? else {
-            return Err(no_such_table(name));
-        };
-        if replicated {
-            session
-                .rows(&sql!("table_out_of_set"), &[&USER_SET, &oid])
-                .await?;
-        }
-        session.commit().await?;
-        self.pool.note_change();
-        Ok(replicated)
-    }
 }
 
 async fn find_table(session: &Session, name: &str) -> Result<Option<(u32, bool)>, SqlError> {

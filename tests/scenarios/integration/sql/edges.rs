@@ -181,7 +181,7 @@ async fn ends(mesh: &Mesh) -> Result<()> {
         "the slot is still there"
     );
     ensure!(
-        mesh.postgres(0).tables.remove_table("public.t").await?,
+        !mesh.postgres(0).tables.add_table("public.t", false).await?,
         "t was not in the set"
     );
     Ok(())

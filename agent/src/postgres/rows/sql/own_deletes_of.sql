@@ -24,7 +24,7 @@ WITH refused AS MATERIALIZED (
     SELECT a.place, s.deleted_at, s.ordered_at, s.skipped_at, false
       FROM pgaa.suspects AS s
      CROSS JOIN asked AS a
-     WHERE s.relation = $1 AND s.digest = pg_catalog.md5('[]true')::uuid
+     WHERE s.relation = $1 AND s.digest = pgaa.whole_table_digest()
      UNION ALL
     SELECT a.place, r.deleted_at, NULL, r.skipped_at, false
       FROM asked AS a FULL JOIN refused AS r ON r.digest = a.digest

@@ -2,7 +2,7 @@
 -- suspects_name gives to whole tables.
 INSERT INTO pgaa.suspects AS s (relation, digest, key, cut, named_by, named_at)
 SELECT DISTINCT pg_catalog.format('%I.%I', n.nspname, c.relname),
-       pg_catalog.md5('[]true')::uuid, '{}'::text[], true, $1, pg_catalog.clock_timestamp()
+       pgaa.whole_table_digest(), '{}'::text[], true, $1, pg_catalog.clock_timestamp()
   FROM pglogical.replication_set_table AS t
   JOIN pglogical.replication_set AS s ON s.set_id = t.set_id
   JOIN pglogical.local_node AS here ON here.node_id = s.set_nodeid

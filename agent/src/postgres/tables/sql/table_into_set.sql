@@ -2,7 +2,7 @@
 -- refused here, it is compared as a whole: the row check drops the entries of a table that isn't replicated.
 WITH queued AS (
     INSERT INTO pgaa.suspects AS s (relation, digest, key, cut, named_by, named_at, skipped_at)
-    SELECT pg_catalog.format('%I.%I', n.nspname, c.relname), pg_catalog.md5('[]true')::uuid, '{}'::text[], true, 'skipped',
+    SELECT pg_catalog.format('%I.%I', n.nspname, c.relname), pgaa.whole_table_digest(), '{}'::text[], true, 'skipped',
            pg_catalog.clock_timestamp(), pg_catalog.max(h.remote_commit_time)
       FROM pg_catalog.pg_class AS c
       JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace

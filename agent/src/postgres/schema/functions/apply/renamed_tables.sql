@@ -55,7 +55,7 @@ WITH queued AS MATERIALIZED (
     RETURNING s.relation, s.deleted_at, s.skipped_at, q.dropped
 )
 INSERT INTO pgaa.suspects AS s (relation, digest, key, cut, named_by, named_at, deleted_at, skipped_at)
-SELECT o.relation, pg_catalog.md5('[]true')::uuid, '{}', true, 'schema', pg_catalog.clock_timestamp(),
+SELECT o.relation, pgaa.whole_table_digest(), '{}', true, 'schema', pg_catalog.clock_timestamp(),
        pg_catalog.max(o.deleted_at) FILTER (WHERE o.skipped_at IS NOT NULL), pg_catalog.max(o.skipped_at)
   FROM old AS o
  WHERE NOT o.dropped
