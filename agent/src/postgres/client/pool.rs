@@ -11,6 +11,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+use tokio::sync::Notify;
 use tokio_postgres::Row;
 
 /// A session is closed when it has been idle throughout one such period.
@@ -18,6 +19,10 @@ const IDLE_MAX: Duration = Duration::from_secs(15);
 
 /// Idle sessions that are kept for one purpose.
 const SPARE_MAX: usize = 4;
+
+/// Periodic tasks wake together, and most need a session for less time than this. A new session costs about as much time, and
+/// its process has at least 3 MB.
+const RETURN_WAIT: Duration = Duration::from_millis(20);
 
 /// Connects when it is first used.
 pub(in crate::postgres) struct Pool {
@@ -36,6 +41,7 @@ pub(in crate::postgres) struct Pool {
     known_format: u32,
     is_changed: AtomicBool,
     idle: Arc<Mutex<IdleSessions>>,
+    returned: Arc<Notify>,
 }
 
 #[derive(Default)]
@@ -43,6 +49,8 @@ struct IdleSessions {
     /// Each with whether it was used since then.
     sessions: Vec<(bool, Arc<Session>)>,
     since: Mono,
+    /// The purpose of each session that is in use.
+    taken: Vec<Purpose>,
 }
 
 impl Pool {
@@ -69,6 +77,7 @@ impl Pool {
             known_format,
             is_changed: AtomicBool::new(false),
             idle: Arc::default(),
+            returned: Arc::default(),
         }
     }
 
@@ -91,24 +100,40 @@ impl Pool {
         &self,
         purpose: Purpose,
     ) -> Result<PooledSession, SqlError> {
-        let found = {
-            let mut idle = self.idle.lock();
-            idle.sessions.retain(|(_, session)| !session.is_closed());
-            // The session that was used last has the current table's queries cached.
-            let index = idle
-                .sessions
-                .iter()
-                .rposition(|(_, it)| it.purpose() == purpose);
-            index.map(|index| idle.sessions.remove(index).1)
+        let session = match tokio::time::timeout(RETURN_WAIT, self.await_idle(purpose)).await {
+            Ok(Some(session)) => session,
+            Ok(None) | Err(_) => Arc::new(self.open(purpose).await?),
         };
-        let session = match found {
-            Some(session) => session,
-            None => Arc::new(self.open(purpose).await?),
-        };
+        self.idle.lock().taken.push(purpose);
         Ok(PooledSession {
             session,
             idle: Arc::clone(&self.idle),
+            returned: Arc::clone(&self.returned),
         })
+    }
+
+    /// Returns `None` if no session is worth waiting for.
+    async fn await_idle(&self, purpose: Purpose) -> Option<Arc<Session>> {
+        loop {
+            let returned = self.returned.notified();
+            {
+                let mut idle = self.idle.lock();
+                idle.sessions.retain(|(_, session)| !session.is_closed());
+                // The session that was used last has the current table's queries cached.
+                if let Some(index) = idle
+                    .sessions
+                    .iter()
+                    .rposition(|it| it.1.purpose() == purpose)
+                {
+                    return Some(idle.sessions.remove(index).1);
+                }
+                // Applications wait for the leases.
+                if purpose == Purpose::Lease || !idle.taken.contains(&purpose) {
+                    return None;
+                }
+            }
+            returned.await;
+        }
     }
 
     /// Opens a session that never enters the pool.
@@ -136,6 +161,7 @@ impl Pool {
 pub(in crate::postgres) struct PooledSession {
     session: Arc<Session>,
     idle: Arc<Mutex<IdleSessions>>,
+    returned: Arc<Notify>,
 }
 
 impl Deref for PooledSession {
@@ -148,13 +174,19 @@ impl Deref for PooledSession {
 
 impl Drop for PooledSession {
     fn drop(&mut self) {
-        let sessions = &mut self.idle.lock().sessions;
+        let IdleSessions {
+            sessions, taken, ..
+        } = &mut *self.idle.lock();
+        if let Some(index) = taken.iter().position(|it| *it == self.purpose()) {
+            taken.swap_remove(index);
+        }
         let spares = sessions
             .iter()
             .filter(|(_, it)| it.purpose() == self.purpose());
         if self.is_reusable() && spares.count() < SPARE_MAX {
             sessions.push((true, Arc::clone(&self.session)));
         }
+        self.returned.notify_waiters();
     }
 }
 

@@ -56,6 +56,10 @@ impl Rows {
                 ],
             )
             .await?;
+        if tables.is_none() && rows.len() <= PAGE_MAX {
+            // After the last page, its process would keep about 15 MB and a cache of the whole catalog.
+            session.mark_dirty();
+        }
         let (mut objects, mut bytes) = (BTreeMap::new(), 0);
         for row in &rows {
             let kind: String = column(sql.name, row, "kind")?;

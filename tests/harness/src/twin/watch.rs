@@ -72,11 +72,12 @@ fn sample(node: &Node, writes: bool, is_over: &AtomicBool) -> Result<Peaks> {
     Ok(peaks)
 }
 
+/// A forked process shares the postmaster's heap. `RssAnon` would count those pages once for each process.
 fn private_memory(node: &Node) -> Result<f64> {
     let kib = |pid: u32| {
-        let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+        let status = fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).ok()?;
         status
-            .split_once("RssAnon:")?
+            .split_once("Pss_Anon:")?
             .1
             .split_whitespace()
             .next()?
