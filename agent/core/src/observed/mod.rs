@@ -223,6 +223,9 @@ pub struct SettingDrift {
     pub needed: String,
     /// Where the value comes from: "file:line", "default", "ALTER SYSTEM (postgresql.auto.conf:3)".
     pub source: String,
+    /// Has `ALTER SYSTEM` set it?
+    #[serde(skip)]
+    pub is_from_alter_system: bool,
     /// Does a change need a restart?
     pub needs_restart: bool,
 }
@@ -266,7 +269,7 @@ pub enum Route {
     Closed,
 }
 
-/// The process that writes a stream to its spool. An older server module has none.
+/// The process that writes a stream to its spool. A server module before 0.4.0 has none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ReceiverFacts {
     /// Does it run?

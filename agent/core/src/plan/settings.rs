@@ -58,7 +58,7 @@ fn drift_finding(drift: &SettingDrift, obstacle: Option<&StartObstacle>) -> Find
             format!("{}; then pgaa-agent node restart", obstacle.remedy)
         }
         _ if drift.needs_restart => "pgaa-agent node restart".to_owned(),
-        _ if source.starts_with("ALTER SYSTEM") => {
+        _ if drift.is_from_alter_system => {
             format!("ALTER SYSTEM RESET {name}; SELECT pg_reload_conf()")
         }
         _ => format!("correct it in {source}, then SELECT pg_reload_conf()"),

@@ -183,6 +183,7 @@ pub fn mesh() -> StatusReport {
                 value: "8".into(),
                 needed: "at least 40".into(),
                 source: "ALTER SYSTEM (postgresql.auto.conf:3)".into(),
+                is_from_alter_system: false,
                 needs_restart: true,
             }],
             restart_pending: vec!["max_wal_senders".into()],

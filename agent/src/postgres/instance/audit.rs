@@ -229,6 +229,7 @@ fn setting_drift(item: &Item, row: Option<&SettingRow>, files: &[FileRow]) -> Op
         value: format!("{}{unit}", row.setting),
         needed: item.in_words(),
         source: describe_source(row, files),
+        is_from_alter_system: row.sourcefile.as_deref().is_some_and(is_auto_file),
         needs_restart: row.context == "postmaster",
     })
 }
@@ -255,10 +256,13 @@ fn describe_source(row: &SettingRow, files: &[FileRow]) -> String {
     }
 }
 
+fn is_auto_file(path: &str) -> bool {
+    path.rsplit('/').next() == Some("postgresql.auto.conf")
+}
+
 fn describe_location(file: &str, line: i32) -> String {
-    let name = file.rsplit('/').next().unwrap_or(file);
-    if name == "postgresql.auto.conf" {
-        format!("ALTER SYSTEM ({name}:{line})")
+    if is_auto_file(file) {
+        format!("ALTER SYSTEM (postgresql.auto.conf:{line})")
     } else {
         format!("{file}:{line}")
     }
