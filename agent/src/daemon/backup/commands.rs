@@ -86,7 +86,7 @@ pub async fn move_to(node: &Arc<BackupContext>, wanted: &str) -> anyhow::Result<
         .records
         .values()
         .filter_map(|record| record.backup.claim);
-    let own = node.backups.word.borrow().claim;
+    let own = node.backups.announcement.borrow().claim;
     let requests = roster
         .records
         .values()

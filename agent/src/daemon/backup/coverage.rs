@@ -68,12 +68,15 @@ impl BackupKeeper {
 
 /// Stores this node's coverage in the repository whenever it changes, also while a backup runs.
 pub(super) async fn store_on_change(node: &BackupContext, tool: &PgBackRest) {
-    let mut word = node.backups.word.subscribe();
+    let mut announcement = node.backups.announcement.subscribe();
     let (mut stored, mut has_archived, mut has_failed) = (None, false, false);
     loop {
         let (coverage, archives) = {
-            let word = word.borrow_and_update();
-            (word.coverage(), word.archived_until.is_some())
+            let announcement = announcement.borrow_and_update();
+            (
+                announcement.coverage(),
+                announcement.archived_until.is_some(),
+            )
         };
         // A former owner's stanza may have expired.
         has_archived |= archives;
@@ -81,7 +84,7 @@ pub(super) async fn store_on_change(node: &BackupContext, tool: &PgBackRest) {
             .as_ref()
             .filter(|_| has_archived && coverage != stored)
         else {
-            let _ = word.changed().await;
+            let _ = announcement.changed().await;
             continue;
         };
         let system = node.server.summary().system_identifier;

@@ -226,7 +226,7 @@ impl BackupKeeper {
         let view = |node: NodeId| {
             let local = node == me;
             let record = roster.records.get(&node);
-            let word = record.map(|record| &record.backup);
+            let announcement = record.map(|record| &record.backup);
             let said = |record: &pgaa_core::cluster::record::NodeRecord| {
                 record.state == NodeState::Ready && record.backup.able
             };
@@ -248,12 +248,12 @@ impl BackupKeeper {
                 claim: if local {
                     self.held.ownership.claim
                 } else {
-                    word.and_then(|word| word.claim)
+                    announcement.and_then(|it| it.claim)
                 },
                 owner_request: if local {
                     request
                 } else {
-                    word.and_then(|word| word.owner_request)
+                    announcement.and_then(|it| it.owner_request)
                 },
             }
         };

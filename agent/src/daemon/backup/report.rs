@@ -34,7 +34,7 @@ const FAILING_TOO_LONG_MS: i64 = 15_000;
 impl BackupKeeper {
     pub(super) fn publish(&mut self, roster: Option<&Roster>, now: Now) {
         let problem = self.problem(now);
-        let word = BackupAnnouncement {
+        let announcement = BackupAnnouncement {
             able: self.inability_reason().is_none(),
             claim: self.held.ownership.claim,
             owner_request: self.open_owner_request(),
@@ -44,9 +44,9 @@ impl BackupKeeper {
             partial: self.held.lag.spans(),
             had_owner: self.held.ownership.highest > 0,
         };
-        self.node.backups.word.send_if_modified(|said| {
-            let changed = *said != word;
-            said.clone_from(&word);
+        self.node.backups.announcement.send_if_modified(|said| {
+            let changed = *said != announcement;
+            said.clone_from(&announcement);
             changed
         });
         let contents = with_announcements(self.contents.clone(), &|stanza| {
@@ -238,7 +238,7 @@ impl BackupKeeper {
 
     fn announcement_of(&self, roster: Option<&Roster>, node: NodeId) -> Option<BackupAnnouncement> {
         if node == self.node.id() {
-            return Some(self.node.backups.word.borrow().clone());
+            return Some(self.node.backups.announcement.borrow().clone());
         }
         Some(roster?.records.get(&node)?.backup.clone())
     }
@@ -365,7 +365,7 @@ pub(super) fn announcement_for(
         return None;
     }
     if owner == node.id() {
-        return Some(node.backups.word.borrow().clone());
+        return Some(node.backups.announcement.borrow().clone());
     }
     Some(record.backup.clone())
 }

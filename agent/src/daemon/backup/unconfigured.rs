@@ -26,8 +26,8 @@ pub(super) async fn run(node: &BackupContext) {
         }
         let had_owner = held.ownership.highest > 0;
         node.backups
-            .word
-            .send_modify(|word| word.had_owner = had_owner);
+            .announcement
+            .send_modify(|it| it.had_owner = had_owner);
         node.backups.shown().findings =
             Vec::from_iter(had_owner.then(|| unconfigured_finding(has_owner)));
         node.clocks.pulse(PERIOD).await;
@@ -36,10 +36,10 @@ pub(super) async fn run(node: &BackupContext) {
 
 /// Has any member heard of an owner, and is there a member that is or could be one?
 fn owner_presence(roster: &Roster) -> (bool, bool) {
-    let words = || roster.records.values().map(|record| &record.backup);
+    let announcements = || roster.records.values().map(|record| &record.backup);
     (
-        words().any(|word| word.had_owner || word.claim.is_some()),
-        words().any(|word| word.able || word.claim.is_some()),
+        announcements().any(|it| it.had_owner || it.claim.is_some()),
+        announcements().any(|it| it.able || it.claim.is_some()),
     )
 }
 

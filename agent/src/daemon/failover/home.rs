@@ -86,10 +86,7 @@ impl HomeElection {
             }
         };
         let members = roster.everyone();
-        let all: Vec<HomeCandidate> = members
-            .iter()
-            .map(|id| member(*id, |word| word.mesh))
-            .collect();
+        let all: Vec<HomeCandidate> = members.iter().map(|id| member(*id, |it| it.mesh)).collect();
         let mesh = decide_home(inputs.now, inputs.me, &all, &pace, &mut self.mesh);
         let site = &node.settings.node.site;
         let here = members.iter().filter(|id| {
@@ -97,13 +94,13 @@ impl HomeElection {
             **id == inputs.me && !inputs.policy.is_witness
                 || record.is_some_and(|record| record.site == *site)
         });
-        let near: Vec<HomeCandidate> = here.map(|id| member(*id, |word| word.site)).collect();
+        let near: Vec<HomeCandidate> = here.map(|id| member(*id, |it| it.site)).collect();
         let site = decide_home(inputs.now, inputs.me, &near, &pace, &mut self.site);
         if mesh.claim > announcement.mesh {
             let text = "this node is now the home (/home): applications that use a single writer write here";
             node.record_event(EventKind::HomeTaken, text);
         }
-        let word = HomeAnnouncement {
+        let announcement = HomeAnnouncement {
             able,
             mesh: mesh.claim,
             site: site.claim,
@@ -113,7 +110,7 @@ impl HomeElection {
             site: site.home,
             enforced_for: EnforcedFor::Nobody,
         };
-        (word, report)
+        (announcement, report)
     }
 }
 

@@ -201,11 +201,11 @@ impl Reconciler {
             node.for_clock.skew.request_measurement();
         }
         clock::note_distrust(&node.for_clock, &mut self.distrust, &inputs);
-        let (word, home) = self.homes.decide(&node.for_failover, &inputs);
+        let (announcement, home) = self.homes.decide(&node.for_failover, &inputs);
         // One that can't be the home would wait for ever.
-        let takes_over = word.able && self.homes.wait();
+        let takes_over = announcement.able && self.homes.wait();
         let report = self.report(&observation, &plan, home);
-        self.publish(&observation, word, &report);
+        self.publish(&observation, announcement, &report);
         node.set_status(Arc::new(report));
         if let Err(flaw) = check_plan(&plan, &observation.inputs(&node, &self.memory)) {
             error!("a plan was refused, please report this: {flaw}");
@@ -446,7 +446,7 @@ impl Reconciler {
         let facts = PublishedFacts {
             now: observation.now,
             endpoints: node.endpoints(),
-            backup: node.for_backup.backups.word.borrow().clone(),
+            backup: node.for_backup.backups.announcement.borrow().clone(),
             home,
             compares_lost: node.for_rows.rows.view().lost,
             copied_percent: join::current_progress(&node.for_join)

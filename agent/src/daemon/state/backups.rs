@@ -20,7 +20,7 @@ pub struct Backups {
     /// pgBackRest; `None` when backups are off.
     pub tool: Option<PgBackRest>,
     /// This node's backup announcement.
-    pub word: watch::Sender<BackupAnnouncement>,
+    pub announcement: watch::Sender<BackupAnnouncement>,
     /// The state that the report shows.
     shown: Mutex<BackupStatus>,
     /// The operator's pending requests.
@@ -48,7 +48,7 @@ impl Backups {
     pub fn new(tool: Option<PgBackRest>) -> Backups {
         Backups {
             tool,
-            word: watch::channel(BackupAnnouncement::default()).0,
+            announcement: watch::channel(BackupAnnouncement::default()).0,
             shown: Mutex::default(),
             requests: Mutex::default(),
             changed: Notify::new(),
