@@ -474,7 +474,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         },
         Default::Integer(100),
         "100",
-        "A clock counts as synchronized while its error bound is at most this, in milliseconds. The bound is the \
+        "A clock counts as synchronised while its error bound is at most this, in milliseconds. The bound is the \
          sum of the offset, the root dispersion and half the root delay. NTP over the internet stays below 60.",
     ),
     define_key(
@@ -511,7 +511,8 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "168",
         "The interval between comparisons of all tables on all nodes, in hours; 0 turns them off. The ready node \
          with the lowest UUID runs them in the background, at half speed. Regardless of this setting, rows are \
-         compared at once after a conflict, or after a delete that may have raced with another change.",
+         compared at once after a conflict that replication can't settle, or after a delete that may have raced with \
+         another change.",
     ),
     define_key(
         "rows.history_days",
