@@ -41,6 +41,16 @@ pub extern "C-unwind" fn _PG_init() {
         GucContext::Internal,
         GucFlags::default(),
     );
+    install_hooks();
+}
+
+/// Transaction callbacks run in the reverse of this order, which matters at a commit:
+///
+/// 1. `session::notify` and `apply::conflicts` write first, so that the others see their writes.
+/// 2. `rows::local_writes` and `mesh::catalog_changes` run after all callbacks that write.
+/// 3. `apply::order` gives the commit its position, and no later callback may fail.
+/// 4. `session::flow` delays the session last, when the others have completed the commit.
+fn install_hooks() {
     session::flow::install();
     mesh::flow::install();
     mesh::confirm::install();

@@ -211,7 +211,7 @@ impl PgBackRest {
             .map(drop)
     }
 
-    /// Labels a backup of an earlier release with its mesh.
+    /// Labels a backup of a release before 0.3.0 with its mesh.
     pub async fn label(
         &self,
         stanza: &Stanza,

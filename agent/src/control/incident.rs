@@ -45,7 +45,7 @@ impl From<IncidentAct> for wire::IncidentAct {
             IncidentAct::Accept(id) => ("accept", id, RowValues::new()),
             IncidentAct::Restore(id, values) => ("restore", Some(id), values),
             IncidentAct::Merge(id) => ("merge", Some(id), RowValues::new()),
-            // An agent of an earlier release knows none of these verbs, so it can't overlook the group.
+            // An agent before 0.3.0 knows none of these verbs, so it can't overlook the group.
             IncidentAct::DecideAll(decision, IncidentGroup { table, kind }) => {
                 let verb = match decision {
                     Decision::Accept => "accept_all",

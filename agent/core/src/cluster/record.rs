@@ -35,7 +35,7 @@ pub struct Versions {
     pub postgres: u32,
     /// pglogical's extension version, "2.4.2"; empty while unknown.
     pub pglogical: String,
-    /// The newest migration of the schema `pgaa` in its database; 0 while unknown, and of older agents.
+    /// The newest migration of the schema `pgaa` in its database; 0 while unknown, and from 9a1ae08.
     #[serde(default)]
     pub schema: u32,
 }
@@ -188,7 +188,7 @@ pub struct NodeRecord {
     pub generation: u64,
     /// The node's name.
     pub name: Name,
-    /// The fingerprint of the node's key; `None` from an older agent.
+    /// The fingerprint of the node's key; `None` from 9a1ae08.
     #[serde(default)]
     pub key: Option<KeyPrint>,
     /// The node's site; empty if none is configured.

@@ -20,7 +20,7 @@ pub fn knows_quorum(record: &NodeRecord) -> bool {
     record.epoch.is_witness() || record.versions.schema >= QUORUM_FORMAT
 }
 
-/// Why the witness `me` must stay unknown to the members: an older agent would take it for a server.
+/// Why the witness `me` must stay unknown to the members: an agent of 0.1 would take it for a server.
 #[must_use]
 pub fn witness_obstacle(roster: &Roster, me: NodeId) -> Option<String> {
     let is_old = |record: &&NodeRecord| (1..QUORUM_FORMAT).contains(&record.versions.schema);

@@ -242,7 +242,7 @@ impl HeldLeases {
         )))
     }
 
-    /// Asks every member and witness for a step that older agents don't know. Those keep the schema frozen throughout.
+    /// Asks every member and witness for a step that agents of 0.1 don't know. Those keep the schema frozen throughout.
     pub(super) async fn announce_newer<H: JoinHost>(
         &self,
         host: &H,

@@ -1,4 +1,4 @@
-//! Rows that refer to a row. Agents of earlier releases ask for them before they remove one.
+//! Rows that refer to a row. Agents of 9a1ae08 and e6dc4b3 ask for them before they remove one.
 
 /// Rows of one node that refer to a row by one foreign key.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -18,7 +18,7 @@ pub enum UnreplicatedKind {
     Unlogged,
     /// Tables whose replica identity is none that pglogical can use.
     ReplicaIdentity,
-    /// Large objects that an earlier release has created.
+    /// Large objects that a release of 0.1 has created.
     LargeObject,
     /// Subscriptions to other servers, while an older module keeps what they bring on this node.
     Subscription,

@@ -11,7 +11,7 @@ pub type Node = u32;
 
 /// The prefixes of logical messages. A [`Receipt`]:
 pub const RECEIPT: &CStr = c"pgaa.receipt";
-/// The rows that an agent of an earlier release has queued in place of a transaction.
+/// The rows that an agent of 0.2.0 has queued in place of a transaction.
 pub const SKIPPED: &CStr = c"pgaa.skipped";
 /// An apply worker begins to write what each node writes by itself, such as the effects of a user's trigger. That isn't relayed.
 /// The content is the ID of the top-level transaction.
@@ -98,7 +98,7 @@ fn print_provenance(text: &mut String, provenance: Option<&Provenance>) {
             seen.iter()
                 .flat_map(|(node, at)| [u64::from(*node), at.cast_unsigned()]),
         );
-        // An older module reads only the first pair of each node, and relays all.
+        // The module of 0.2.0 reads only the first pair of each node, and relays all.
         print_numbers(
             text,
             positions

@@ -32,7 +32,7 @@ pub fn install() {
     key_columns::install();
     read_ahead::install();
     let request = pg::read_setting(c"pgaa.stream");
-    // A subscriber with an older module asks for nothing, and can't read marks.
+    // A subscriber of 0.1 asks for nothing, and can't read marks.
     if let Some(request) = str::from_utf8(&request).ok().and_then(mark::parse_request) {
         let mut others = origins::read_origins();
         for own in others.extract_if(.., |origin| origin.number == 0) {

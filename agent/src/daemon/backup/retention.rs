@@ -45,7 +45,7 @@ pub(super) fn former_stanzas(
     former.cloned().collect()
 }
 
-/// Labels former owners' stanzas of earlier releases, so that a machine without this roster knows their mesh.
+/// Labels former owners' stanzas of releases before 0.3.0, so that a machine without this roster knows their mesh.
 pub(super) async fn label_stanzas(
     tool: &PgBackRest,
     contents: &[StanzaContents],

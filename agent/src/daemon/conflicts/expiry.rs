@@ -39,7 +39,7 @@ pub async fn run(node: Arc<ConflictsContext>) {
 
 async fn expire_history(node: &ConflictsContext) -> anyhow::Result<Expired> {
     let (age, now) = (node.settings.history, node.clocks.wall());
-    // Earlier releases kept repairs and incidents for good, so an upgrade must not remove them at once.
+    // Releases of 0.1 kept repairs and incidents for good, so an upgrade must not remove them at once.
     let since = node.store.expiry_began(now)?;
     let is_due =
         u128::try_from(now.0.saturating_sub(since.0)).is_ok_and(|ms| ms >= age.as_millis());

@@ -158,7 +158,7 @@ async fn probe_repeatedly(node: Arc<FailoverContext>, member: NodeId) {
             Err(error) => {
                 debug!("the probe of {member} failed: {error:#}");
                 health.lock().note_error(member);
-                // Such as a server of an earlier release, which logs each attempt.
+                // Such as a server with a module before 0.5.0, which logs each attempt.
                 let has_refused = *step.borrow() == Sickness::Disk;
                 tokio::time::sleep(if has_refused { FLUSH_MAX / 4 } else { PERIOD }).await;
             }

@@ -21,7 +21,7 @@ const REST: Duration = Duration::from_secs(1);
 /// Longer definitions are compared as they are printed, characters.
 const WHOLE_CHARACTERS: u32 = 500_000;
 
-/// Older agents cut definitions at this length, characters.
+/// Agents before 656e2a8 cut definitions at this length, characters.
 const OLD_CHARACTERS: u32 = 10_000;
 
 /// Compares the structure of these tables or, where none is named, of everything.

@@ -10,7 +10,7 @@ use pgaa_core::conflicts::undecided::UndecidedConflict;
 use pgaa_core::rows::RowValues;
 use pgaa_core::verify::Key;
 
-/// Earlier releases read older rows through this slot.
+/// Releases of 0.1 read older rows through this slot.
 const RETIRED_SLOT: &str = "pgaa_conflicts";
 
 /// A row as PostgreSQL reads it: `(5,"a ""b""",)`.
@@ -92,7 +92,7 @@ impl Conflicts {
         Ok(!written.is_empty())
     }
 
-    /// Drops the slot of an earlier release, which nobody advances any more.
+    /// Drops the slot of 0.1, which nobody advances any more.
     pub async fn drop_retired_slot(&self) -> Result<(), SqlError> {
         self.pool
             .pooled(Purpose::Change)

@@ -1,4 +1,4 @@
-//! Analyzes the tables that another node has analyzed, and vacuums those that an earlier release has neglected.
+//! Analyzes the tables that another node has analyzed, and vacuums those that a release before 0.4.0 has neglected.
 
 use super::Ddl;
 use super::yielding::YieldTo;

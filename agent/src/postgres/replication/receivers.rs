@@ -55,7 +55,7 @@ impl ReceiverRow {
     }
 }
 
-/// Reads the receivers, by subscription; empty with an older server module.
+/// Reads the receivers, by subscription; empty with a server module before 0.4.0.
 pub(in crate::postgres) async fn read_receivers(
     session: &Session,
     refreshes: bool,

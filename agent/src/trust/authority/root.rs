@@ -29,7 +29,7 @@ impl Authority {
             return Ok(None);
         }
         let (root, key) = (self.root(now)?, KeyPair::generate()?);
-        // With the root's name it is a new key of the same CA, which the roots of earlier releases allow (RFC 5280, 6.1.4).
+        // With the root's name it is a new key of the same CA, which the roots from before 0.3.0 allow (RFC 5280, 6.1.4).
         let mut params = CertificateParams::default();
         params.distinguished_name =
             same_name(names::parse_certificate(&root.certificate)?.subject())?;
@@ -79,7 +79,7 @@ impl Authority {
         Authority::from_parts(key.map_err(|_| AuthorityError::Damaged)?, root.as_raw())
     }
 
-    /// The CAs of earlier releases allow none below them, and Go's library applies that to a new key too. They get another
+    /// The CAs from before 0.3.0 allow none below them, and Go's library applies that to a new key too. They get another
     /// certificate for the same key.
     fn as_root(&self, now: Wall) -> Result<Authority, AuthorityError> {
         let (own, key) = (

@@ -34,7 +34,7 @@ fn on_transaction(event: XactEvent::Type) {
         call_own_function(c"refuse_copy");
         connect::install();
         if connect::own_stream().is_none() {
-            // The database may still have the functions of an earlier release.
+            // The database may still have the functions of 0.1.
             call_own_function(c"request_stream");
         }
     }

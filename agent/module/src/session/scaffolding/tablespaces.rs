@@ -39,7 +39,7 @@ fn stays_in_place(relation: Oid) -> bool {
         return false;
     }
     let table = OpenRelation::any(relation, pg_sys::AccessShareLock);
-    // An earlier release may have let it move.
+    // A release before 0.3.0 may have let it move.
     let may_return = table.class().reltablespace != InvalidOid && guard::is_deliberate();
     let stays = table.is_user_catalog() && !may_return;
     if stays {

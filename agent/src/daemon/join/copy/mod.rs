@@ -92,7 +92,7 @@ async fn await_definitions(node: &AgentState, server: &Source) {
     let changed = "SELECT pg_catalog.count(*) FROM pgaa.schema_generated";
     let begun = node.clocks.mono();
     let in_time = || node.clocks.mono().since(begun) < DEFINITIONS_MAX;
-    // An older agent has no such table.
+    // 9a1ae08 has no such table.
     while in_time()
         && server
             .query_text(changed)

@@ -30,7 +30,7 @@ pub(super) async fn record_splits(
             deleted.insert(from, row);
         }
     }
-    // Older agents don't note where they have moved a row.
+    // Agents before 656e2a8 don't note where they have moved a row.
     if deleted.is_empty() || !super::members_without_support(node).is_empty() {
         return Ok(());
     }
