@@ -67,6 +67,14 @@ pub enum SourceError {
     },
 }
 
+/// How PostgreSQL's programs report a server that has crashed or stops. They print no SQLSTATE.
+const LOST_CONNECTION: [&str; 4] = [
+    "server closed the connection",
+    "terminating connection",
+    "connection to server",
+    "no connection to the server",
+];
+
 impl SourceError {
     /// The table that `pg_dump` could not read. It quotes its statement, which no locale translates.
     #[must_use]
@@ -89,10 +97,12 @@ impl SourceError {
             SourceError::Wire(
                 WireError::Unreachable { .. } | WireError::TimedOut { .. } | WireError::Lost { .. },
             ) => true,
-            SourceError::Wire(_)
-            | SourceError::Run { .. }
-            | SourceError::Failed { .. }
-            | SourceError::Unexpected { .. } => false,
+            SourceError::Failed { complaint, .. } => {
+                LOST_CONNECTION.iter().any(|it| complaint.contains(it))
+            }
+            SourceError::Wire(_) | SourceError::Run { .. } | SourceError::Unexpected { .. } => {
+                false
+            }
         }
     }
 }

@@ -24,6 +24,9 @@ pub struct CopyPlan {
     /// The statements that mark partitions as pending detach, by OID.
     #[serde(default)]
     pub pending_detaches: BTreeMap<String, String>,
+    /// Statements that give NOT NULL constraints the source's names.
+    #[serde(default)]
+    pub not_null_names: Vec<String>,
     /// Statements that bring the sequences to the source's values.
     pub sequences: Vec<String>,
     /// The materialized views that hold rows.
@@ -82,6 +85,7 @@ impl Source {
             settings: Vec::new(),
             foreign_keys: BTreeMap::new(),
             pending_detaches: BTreeMap::new(),
+            not_null_names: Vec::new(),
             sequences: Vec::new(),
             views: Vec::new(),
             column_orders: BTreeMap::new(),
@@ -146,6 +150,7 @@ async fn read_catalogs(
         &settings.join(";"),
         sql!("source_foreign_keys" of columns).text,
         sql!("source_pending_detaches").text,
+        sql!("source_not_null_names").text,
         &sequences.join(";"),
         include_str!("sql/source_views.sql"),
         sql!("source_column_order").text,
@@ -158,6 +163,7 @@ async fn read_catalogs(
     plan.settings = read_texts(wire).await?;
     plan.foreign_keys = read_pairs(wire).await?;
     plan.pending_detaches = read_pairs(wire).await?;
+    plan.not_null_names = read_texts(wire).await?;
     plan.sequences = read_texts(wire).await?;
     plan.views = read_texts(wire).await?;
     plan.column_orders = read_pairs(wire).await?;

@@ -76,10 +76,20 @@ impl Source {
     }
 
     /// Restores what follows the rows, except the plan's foreign keys. What an interrupted run has created stays.
-    pub async fn restore_indexes(&self, plan: &CopyPlan, from: &Path) -> Result<(), SourceError> {
+    /// That run may have exhausted the memory, so a resumed one starts with the most frugal attempt.
+    pub async fn restore_indexes(
+        &self,
+        plan: &CopyPlan,
+        from: &Path,
+        is_resumed: bool,
+    ) -> Result<(), SourceError> {
         let listed = filter_contents(&self.list("post-data", from).await?, &plan.foreign_keys);
         let mut outcome = Ok(());
-        for resources in self.build_attempts().await? {
+        let mut attempts = self.build_attempts().await?;
+        if is_resumed {
+            attempts.reverse();
+        }
+        for resources in attempts {
             outcome = self
                 .restore_listed(plan, from, &listed, Some(resources))
                 .await;

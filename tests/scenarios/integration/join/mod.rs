@@ -4,6 +4,7 @@
 mod absent;
 pub(crate) mod crashes;
 mod interrupted;
+mod names;
 mod obstacles;
 mod progress;
 mod refusals;

@@ -86,6 +86,31 @@ fn a_joiner_retains_no_wal_while_it_copies_and_then_knows_all_its_deletes() -> R
     })
 }
 
+#[test]
+fn the_copied_rows_survive_a_crash_of_the_joiners_server_while_it_builds_indexes() -> Result<()> {
+    play_unstarted(2, |cluster| {
+        let all @ [a, b] = cluster.each()?;
+        mesh(cluster, 1)?;
+        a.application_sql(
+            "create function slowly(n int) returns int language plpgsql immutable as 'begin perform pg_sleep(8); return n; end';
+             create table slow (id int primary key); insert into slow values (1); create index on slow (slowly(id))",
+        )?;
+        cluster.boot(&[b])?;
+        let builds = "select count(*) from pg_stat_progress_create_index join pg_stat_activity using (pid) where wait_event = 'PgSleep'";
+        cluster.eventually(JOIN_MAX, "b builds the index", |_| {
+            (b.sql(builds)? == "1").then_some(()).context("not yet")
+        })?;
+        b.kill9_postmaster()?;
+        b.start_postgres()?;
+        super::ready(cluster, b)?;
+        ensure!(b.agent_log().matches("tables were copied").count() == 1);
+        let indexes =
+            "select count(*) from pg_index where indrelid = 'public.slow'::regclass and indisvalid";
+        await_answer(cluster, &all, indexes, "2")?;
+        await_first_rows(cluster, &all)
+    })
+}
+
 /// The lock table is scaled down with the schema: `pg_dump` fits, and dropping all tables at once doesn't.
 #[test]
 fn a_node_with_many_tables_is_resynchronised_at_the_first_attempt() -> Result<()> {

@@ -38,6 +38,7 @@ const DUMPED: &str = "dumped";
 const RESTORING: &str = "restoring";
 const STRUCTURE: &str = "structure";
 const ROWS: &str = "rows";
+const BUILDING: &str = "building";
 const INDEXES: &str = "indexes";
 const COMPLETE: &str = "complete";
 
@@ -289,8 +290,12 @@ async fn build_post_data(
         .update_progress(|progress| "building indexes".clone_into(&mut progress.what));
     if !done.contains(INDEXES) {
         sql.copier.end_copy_sessions().await?;
+        let is_resumed = done.contains(BUILDING);
+        if !is_resumed {
+            sql.copier.finish_copy_step(snapshot, BUILDING, &[]).await?;
+        }
         server
-            .restore_indexes(plan, &join_file(node, "dump"))
+            .restore_indexes(plan, &join_file(node, "dump"), is_resumed)
             .await?;
         sql.copier.finish_copy_step(snapshot, INDEXES, &[]).await?;
     }
@@ -299,6 +304,7 @@ async fn build_post_data(
         .values()
         .chain(&plan.sequences)
         .chain(plan.pending_detaches.values())
+        .chain(&plan.not_null_names)
         .cloned()
         .collect();
     for (number, some) in statements.chunks(STATEMENTS_AT_ONCE).enumerate() {
