@@ -1,5 +1,6 @@
 //! One large mesh with one writer, the packaged settings, 1 GB for each node and batch jobs. It fails over, replaces a node,
 //! resynchronises one and compares all. `SCALE_MB` and `TABLES` ask for less than 15 GB, and than 5,000 tables with a sequence each.
+//! The disk needs room for five times the data.
 
 use crate::tables::{await_join, create, verify};
 use crate::{NEVER, number_or, report, seconds_of};
@@ -7,7 +8,6 @@ use anyhow::{Context, Result, ensure};
 use pgaa_core::cluster::state::NodeState;
 use pgaa_harness::cgroup::Limit;
 use pgaa_harness::cluster::Cluster;
-use pgaa_harness::disk::SmallDisk;
 use pgaa_harness::node::Node;
 use pgaa_harness::scenario::play_unstarted;
 use pgaa_harness::session::Session;
@@ -52,7 +52,7 @@ pub fn measure() -> Result<()> {
         let is_over = AtomicBool::new(false);
         scope(|threads| {
             threads.spawn(|| run_batches(cluster, &is_over));
-            let outcome = operate(cluster, tables, megabytes);
+            let outcome = operate(cluster, tables);
             is_over.store(true, Relaxed);
             outcome
         })
@@ -65,7 +65,7 @@ fn set(node: &Node, setting: &str) -> Result<()> {
     Ok(())
 }
 
-fn operate(cluster: &Cluster, tables: u32, megabytes: u32) -> Result<()> {
+fn operate(cluster: &Cluster, tables: u32) -> Result<()> {
     let [a, b, c, new] = cluster.each()?;
     let dead = await_writer(cluster, &[a, b, c])?;
     let mut left = vec![a, b, c];
@@ -79,8 +79,6 @@ fn operate(cluster: &Cluster, tables: u32, megabytes: u32) -> Result<()> {
     cluster.eventually(NEVER, "the dead node is removed", |_| {
         home.order(&["node", "remove", dead.name()]).map(drop)
     })?;
-    // As with a data volume, the export goes to another disk.
-    let _exports = SmallDisk::mount(&new.file("state/exports"), u64::from(megabytes) * 2 + 1024)?;
     let _limit = join(cluster, home, new)?;
     cluster.eventually(NEVER, "it accepts the order", |_| {
         new.order(&["node", "reinit", new.name()]).map(drop)
