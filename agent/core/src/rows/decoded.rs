@@ -228,6 +228,8 @@ fn split_identifiers(names: &str) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use rand::rngs::StdRng;
+    use rand::{RngExt, SeedableRng};
 
     fn gone(line: &str) -> (String, Vec<(String, String)>) {
         match decode_removal(line) {
@@ -322,6 +324,51 @@ mod tests {
             assert_eq!(decode_write(line), Ok(None), "{line}");
         }
         assert!(decode_write("table public.t: UPDATE: old-key: id[integer]:1").is_err());
+    }
+
+    /// Users' names and values may consist of the format's own syntax.
+    fn random_text(random: &mut StdRng) -> String {
+        let pieces: Vec<&str> =
+            "'|\"| |:|[|]:|,|é|\n|\\|B'|null| new-tuple:| DELETE:| (no-tuple-data)"
+                .split('|')
+                .collect();
+        (0..random.random_range(0..5))
+            .map(|_| pieces[random.random_range(0..pieces.len())])
+            .collect()
+    }
+
+    #[test]
+    fn random_rows_are_read_as_printed_and_damage_never_panics() {
+        let quote =
+            |text: &str, mark: &str| [mark, &text.replace(mark, &mark.repeat(2)), mark].concat();
+        for seed in 0..2_000 {
+            let mut random = StdRng::seed_from_u64(seed);
+            let mut text = || random_text(&mut random);
+            let table = format!("public.{}", quote(&text(), "\""));
+            let columns: BTreeMap<_, _> = (0..3).map(|_| (text(), text())).collect();
+            let mut row = String::new();
+            for (name, value) in &columns {
+                let (name, kind) = (quote(name, "\""), quote(&text(), "\""));
+                row += &format!(" {name}[{kind}[]]:{}", quote(value, "'"));
+            }
+            let line = format!("table {table}: UPDATE: old-key:{row} new-tuple:{row}");
+
+            let written: RowValues = columns
+                .iter()
+                .map(|it| (it.0.clone(), Some(it.1.clone())))
+                .collect();
+            assert_eq!(
+                decode_write(&line).unwrap().unwrap().columns,
+                written,
+                "{line}"
+            );
+            assert_eq!(gone(&line), (table, Vec::from_iter(columns)), "{line}");
+            for (at, _) in line.char_indices().step_by(7) {
+                let damaged = [&line[..at], &text()].concat();
+                let errors = [decode_write(&damaged).err(), decode_removal(&damaged).err()];
+                assert!(errors.iter().flatten().all(|it| it.0 <= damaged.len()));
+            }
+        }
     }
 
     #[test]

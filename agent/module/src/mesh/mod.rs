@@ -6,6 +6,8 @@ pub mod catalog_changes;
 pub mod commit_order;
 pub mod confirm;
 pub mod flow;
+#[cfg(test)]
+mod fuzz;
 pub mod json;
 pub mod mark;
 pub mod origin;

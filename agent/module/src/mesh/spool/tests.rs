@@ -1,5 +1,7 @@
 use super::*;
+use crate::mesh::fuzz::mutate;
 use crate::mesh::wire::{self, Subject};
+use fastrand::Rng;
 
 const TABLE: u32 = 20_000;
 
@@ -139,4 +141,42 @@ fn the_rollbacks_in_a_frame_of_0_4_0_are_skipped() -> Result<()> {
         .write_all_at(&[&header, &frame[..]].concat(), 0)?;
     assert_eq!((it.restart()?, it.read_after(0)?), (9, vec![1, 4, 5]));
     Ok(())
+}
+
+#[test]
+fn exactly_the_frames_before_any_damage_are_read() -> Result<()> {
+    let it = Fixture::new("damaged")?;
+    let path = it.directory.partial_path(0);
+    for seed in 0..2_000 {
+        let (mut random, mut chain) = (Rng::with_seed(seed), Chain::new(seed));
+        let (mut file, mut written) = (Vec::new(), Vec::new());
+        for _ in 0..6 {
+            let content = vec![random.u8(..2); random.usize(1..12)];
+            file.extend(chain.header(&[&content]).iter().chain(&content));
+            written.push((file.len(), content));
+        }
+        let damaged = mutate(&mut random, &file);
+        fs::write(&path, &damaged)?;
+        written.retain(|(end, _)| damaged.starts_with(&file[..*end]));
+
+        let (mut frames, mut read) = (frame::Frames::open(&path, Chain::new(seed))?, Vec::new());
+        while let Some(content) = frames.next(damaged.len() as u64)? {
+            read.push((frames.offset as usize, content));
+        }
+        assert_eq!(read, written, "seed {seed}");
+    }
+    Ok(())
+}
+
+#[test]
+fn a_malformed_head_is_refused_or_accounts_for_all_bytes() {
+    let frame = [0, 8, 1, 2, 4, 7, 7].map(u64::to_be_bytes).concat();
+    let accepted = (0..5_000).filter_map(|seed| {
+        let damaged = mutate(&mut Rng::with_seed(seed), &frame);
+        let (head, tail) = transaction::Head::split(&damaged)?;
+        let bytes = 24 + 16 * head.undone.len() + head.opening.len() + tail.len();
+        assert_eq!(bytes, damaged.len(), "seed {seed}");
+        Some(())
+    });
+    assert!((100..4_900).contains(&accepted.count()));
 }

@@ -6,6 +6,7 @@
 use super::*;
 use crate::peer::{CheckAnswer, CompareAnswer, RowCheckRequest, TableCompareRequest};
 use crate::trust::Tokens;
+use data_encoding::HEXLOWER;
 use pgaa_core::join::{
     JoinLeaseRequest, LeaseAnswer, LeaseKind, LeaseVerdict, MemberStep, StepAnswer, StepRequest,
 };
@@ -132,6 +133,36 @@ const MESSAGES: [(&str, Again); 16] = [
     ),
 ];
 
+/// Messages that have no recording.
+const UNRECORDED: [(&str, Again); 4] = [
+    (
+        "home",
+        again!(
+            wire::HomeLeaseRequest,
+            |m| decode_home_request(&m),
+            |&(request, mode)| encode_home_request(request, mode)
+        ),
+    ),
+    (
+        "home-answer",
+        again!(wire::HomeLeaseReply, decode_home_answer, |it| {
+            encode_home_answer(Clone::clone(it))
+        }),
+    ),
+    (
+        "config",
+        again!(
+            wire::ConfigureRequest,
+            decode_config_request,
+            encode_config_request
+        ),
+    ),
+    (
+        "catalog",
+        again!(wire::CatalogReply, decode_catalog, encode_catalog),
+    ),
+];
+
 /// A field that no version has: number 20000, of three bytes.
 const NEWER: [u8; 7] = [0x82, 0xE2, 0x09, 3, 1, 2, 3];
 
@@ -147,9 +178,7 @@ fn messages_of_other_versions_are_read_whole() {
         let mut seen = BTreeSet::new();
         for line in fs::read_to_string(&path).unwrap().lines() {
             let (name, hex) = line.split_once(' ').unwrap();
-            let pairs = (0..hex.len()).step_by(2);
-            let bytes = pairs.map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap());
-            let bytes: Vec<u8> = bytes.collect();
+            let bytes = HEXLOWER.decode(hex.as_bytes()).unwrap();
             let known = MESSAGES.iter().find(|(known, _)| *known == name);
             let (name, again) = known.unwrap_or_else(|| panic!("{name} is gone"));
             let reported = format!("{name} of {}", path.display());
@@ -165,6 +194,48 @@ fn messages_of_other_versions_are_read_whole() {
         }
         assert!(seen.len() >= 16, "{}: only {seen:?}", path.display());
     }
+}
+
+/// Every decoder gets every message. An agent passes on what it has accepted, so the next one must accept that too.
+#[test]
+fn a_damaged_message_is_refused_or_can_be_passed_on() {
+    let mut random = SmallRng::seed_from_u64(0);
+    let mut accepted = BTreeSet::new();
+    for line in include_str!("../recorded/0.5.0").lines() {
+        let (_, hex) = line.split_once(' ').unwrap();
+        let original = HEXLOWER.decode(hex.as_bytes()).unwrap();
+        for _ in 0..200 {
+            let mut bytes = original.clone();
+            let at = random.random_range(0..=bytes.len());
+            match (random.random_range(0..4), bytes.get_mut(at)) {
+                (0, Some(byte)) => *byte = random.random(),
+                (1, Some(byte)) => *byte ^= 1 << random.random_range(0..8),
+                (2, _) => bytes.truncate(at),
+                _ => {
+                    let field = random.random_range(1..12);
+                    let value = u64::MAX >> random.random_range(0..64);
+                    prost::encoding::uint64::encode(field, &value, &mut bytes);
+                }
+            }
+            for (name, again) in MESSAGES.iter().chain(&UNRECORDED) {
+                if let Some(passed_on) = again(&bytes) {
+                    let repeated = again(&passed_on);
+                    assert_eq!(
+                        repeated,
+                        Some(passed_on),
+                        "{name} {}",
+                        HEXLOWER.encode(&bytes)
+                    );
+                    accepted.insert(name);
+                }
+            }
+        }
+    }
+    assert_eq!(
+        accepted.len(),
+        MESSAGES.len() + UNRECORDED.len(),
+        "{accepted:?}"
+    );
 }
 
 /// Messages of this version.
