@@ -245,7 +245,7 @@ struct LoggedError {
 }
 
 impl LoggedError {
-    /// Takes in a line: "ERROR: [103]: words", and lines that are set in below it.
+    /// Takes in a line: `ERROR: [103]: words`, and lines that are set in below it.
     fn add_line(&mut self, line: &str) {
         let line = line.trim_end();
         if line.starts_with("WARN: configuration file") {

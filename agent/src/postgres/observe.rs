@@ -2,7 +2,7 @@
 //!
 //! Cheap at rest: one pipelined round trip. After a change of a catalog, which the server module counts, a fingerprint
 //! of the catalogs follows. The tables, the settings and whatever else changes seldom are read again when that has
-//! changed, and by a [sweep](pgaa_core::reconcile::sweep). It changes nothing.
+//! changed, and by a [sweep]. It changes nothing.
 
 use super::client::error::{SqlError, error_chain};
 use super::client::purpose::Purpose;

@@ -30,7 +30,7 @@ pub struct Lease {
     /// The joiners whose slots are kept as a member's, although they have not been seen ready.
     #[serde(default)]
     pub committed: BTreeSet<NodeId>,
-    /// Does the holder copy? Then the schema may change, and an interruption costs it nothing for [`GRACE`].
+    /// Does the holder copy? Then the schema may change, and an interruption costs it nothing for `GRACE`.
     #[serde(default)]
     pub allows_schema: bool,
     /// The number of the last step under this epoch. It needn't survive: nor do connections.
@@ -88,7 +88,7 @@ impl Lease {
             .filter(|_| self.expires.0.saturating_add(grace_ms) <= now.0)
     }
 
-    /// The lease after its freeze has expired. The slots stay for [`GRACE`], and the new epoch tells the joiner that the schema may
+    /// The lease after its freeze has expired. The slots stay for `GRACE`, and the new epoch tells the joiner that the schema may
     /// have changed. `None` unless that is due.
     #[must_use]
     pub fn thawed(&self, is_holder_ready: bool, now: Wall) -> Option<Lease> {

@@ -1,11 +1,11 @@
-//! The reconciler's bookkeeping around [`plan`](crate::plan::plan), for the daemon and the
+//! The reconciler's bookkeeping around [`plan`](crate::plan::make_plan), for the daemon and the
 //! simulations alike. Must not know how anything is observed, performed, stored or sent.
 //!
 //! One iteration calls, in this order:
 //!
 //! 1. [`note_observation`], then `plan`;
 //! 2. [`record_update`], and [`Memory::note_published`] once the record is published;
-//! 3. [`check`](crate::plan::check::check), then [`PlanOutcome::note_done`] for each action performed;
+//! 3. [`check`](crate::plan::check::check_plan), then [`PlanOutcome::note_done`] for each action performed;
 //! 4. [`note_outcome`], then [`requeue_after`].
 
 pub mod idle;

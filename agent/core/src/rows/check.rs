@@ -31,7 +31,7 @@ pub enum Content {
     /// The row's values.
     Values(RowValues),
     /// The values are too large for a batch. The repairing node fetches the version with this token (see
-    /// [`Version::token`]) from this node.
+    /// [`super::Version::token`]) from this node.
     At(NodeId, u32),
 }
 
@@ -198,7 +198,7 @@ pub trait Rows: Sync {
     }
     /// Returns when everything that was committed on any node before the call has arrived on all.
     fn fence(&self) -> impl Future<Output = Result<(), ComparisonFailure>> + Send;
-    /// Fetches the values of these versions (see [`Version::token`]), if the node still has them. A row of a merged
+    /// Fetches the values of these versions (see [`super::Version::token`]), if the node still has them. A row of a merged
     /// table is never fetched as [`super::ANY_VERSION`]: changes in transit must count exactly once.
     fn fetch(
         &self,

@@ -6,7 +6,7 @@ use super::decoded::{DecodedChange, DecodedRow};
 /// The table through which the server module sends updates and deletes.
 const ROW_CHANGES: &str = "pgaa.row_change";
 
-/// The old row, and for an update the new one. `None` if this is no row of [`ROW_CHANGES`], or a merged insert.
+/// The old row, and for an update the new one. `None` if this is no row of `ROW_CHANGES`, or a merged insert.
 #[must_use]
 pub fn row_change(message: &DecodedRow) -> Option<(DecodedChange, Option<DecodedRow>)> {
     let column = |name: &str| message.columns.get(name)?.as_ref();

@@ -107,7 +107,7 @@ pub struct OrphanRows {
     pub constraint: String,
     /// The table that lacks what they refer to.
     pub parent: String,
-    /// How many each node has, in the order of [`super::Report::nodes`].
+    /// How many each node has, in the order of the report's `nodes`.
     pub rows: Vec<usize>,
     /// Are there more, because only so many were counted?
     pub more: bool,

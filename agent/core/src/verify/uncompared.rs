@@ -26,7 +26,7 @@ pub struct UncomparedReport {
 pub struct Uncompared {
     /// Why they aren't replicated.
     pub kind: UnreplicatedKind,
-    /// How many each node has, in the order of [`super::Report::nodes`]; `null` where it didn't tell.
+    /// How many each node has, in the order of the report's `nodes`; `null` where it didn't tell.
     pub counts: Vec<Option<u64>>,
     /// The names of some.
     pub names: Vec<String>,

@@ -89,7 +89,8 @@ pub struct MachineArgs {
 /// The backups in `cloud-init render`.
 #[derive(Debug, Clone, Default, Args)]
 pub struct RenderBackupArgs {
-    /// A file with the section [backup]: the mesh takes backups from its first boot
+    /// The help is no comment, because rustdoc would take its brackets for a link.
+    #[arg(help = "A file with the section [backup]: the mesh takes backups from its first boot")]
     #[arg(long, value_name = "FILE")]
     pub backup_config: Option<PathBuf>,
     /// A file with the repository's secret key

@@ -111,7 +111,7 @@ impl RowState {
         self.view.send_if_modified(update)
     }
 
-    /// See [`Observed::settled`].
+    /// See [`pgaa_core::observed::Observed::settled`].
     pub fn settled(&self) -> Ref<'_, Option<Mono>> {
         self.settled.borrow()
     }

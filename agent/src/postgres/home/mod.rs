@@ -140,7 +140,7 @@ impl Home {
         entries.collect()
     }
 
-    /// The last values of the sequences, for [`Postgres::follow_sequences`] on another node.
+    /// The last values of the sequences, for [`Home::follow_sequences`] on another node.
     pub async fn sequence_values(&self) -> Result<String, SqlError> {
         let sql = sql!("sequence_values");
         scalar(
@@ -243,7 +243,7 @@ impl HomeConnection {
         }
     }
 
-    /// See [`Postgres::sequence_values`].
+    /// See [`Home::sequence_values`].
     pub async fn sequence_values(&mut self) -> Result<String, SourceError> {
         self.value(sql!("sequence_values").text).await
     }

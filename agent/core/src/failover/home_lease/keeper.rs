@@ -26,7 +26,7 @@ struct KeeperState {
     named: Option<NodeId>,
 }
 
-/// Asks the keeper of the home to hand over. The outcome shows in [`super::Standing`].
+/// Asks the keeper of the home to hand over. The outcome shows in the host's view of the lease.
 pub fn move_home(host: &impl HomeLeaseHost, to: NodeId) {
     host.report(|view| view.obstacle = None);
     host.voter(|voter| voter.successor = Some(to));
