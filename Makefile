@@ -25,9 +25,8 @@ MAJOR := $(shell agent/module/major)
 # gcc and libc6-dev link the programs; the cryptography library brings C and assembler.
 # The server module's bindings are generated from PostgreSQL's headers.
 BUILD_PACKAGES := gcc libc6-dev libclang-dev postgresql-server-dev-$(MAJOR)
-# The major versions of PostgreSQL that the package has a server module for: the supported ones, and others whose
-# headers are installed.
-MAJORS ?= $(sort 15 17 $(notdir $(wildcard /usr/include/postgresql/1[68])))
+# The major versions of PostgreSQL that the package has a server module for. Debian has no headers for 16.
+MAJORS ?= 15 $(if $(wildcard /usr/include/postgresql/16)$(shell command -v micromamba),16) 17 18
 SERVER_PACKAGES := postgresql-$(MAJOR) postgresql-$(MAJOR)-pglogical
 # What the scenarios of `make test` need. iproute2 and nftables make their networks.
 CORE_PACKAGES := $(SERVER_PACKAGES) pgbackrest iproute2 nftables procps
@@ -59,7 +58,7 @@ RUN_TESTS = cargo test
 RUN_BOOT = cargo test --workspace --test boot -- --test-threads 1 --nocapture
 endif
 
-.PHONY: help test check test-all test-resume test-report agent packages scenario-packages module build releases format lint nextest boot-packages boot-image boot-test boot-soak upgrade-test install-test kubernetes-test compose-test assert-test test-16 deb demo bench sim fuzz
+.PHONY: help test check test-all test-resume test-report agent packages scenario-packages module build releases format lint nextest boot-packages boot-image boot-test boot-soak upgrade-test install-test kubernetes-test compose-test assert-test test-16 test-18 deb demo bench sim fuzz
 
 help:
 	@echo "make test         unit tests, the simulation, and ten scenarios on real servers (root)"
@@ -71,6 +70,7 @@ help:
 	@echo "make boot-soak    twenty such boots in a row"
 	@echo "make assert-test  the essential scenarios and both judges on a PostgreSQL that is built with assertions (root)"
 	@echo "make test-16      the essential scenarios on PostgreSQL 16, the version of Ubuntu 24.04 (root, micromamba)"
+	@echo "make test-18      the same on PostgreSQL 18, from Debian testing (root)"
 	@echo "make module       the server module for this machine's PostgreSQL, beside the agent in target/debug"
 	@echo "make deb          the Debian package, in target/debian"
 	@echo "make demo         three nodes on this machine that become a mesh"
@@ -80,7 +80,7 @@ help:
 	@echo "make kubernetes-test the Helm chart on real clusters, under load (root, micromamba)"
 	@echo "make compose-test the image and the Compose file with Podman; FROM_SOURCE=1 compiles the image (root)"
 	@echo "make bench        replication, formation, joins, verify and more, as ratios in one run; PARTS=faults selects (root)"
-	@echo "make fuzz         each fuzz target for FUZZ_SECONDS (nightly Rust)"
+	@echo "make fuzz         each fuzz target for FUZZ_SECONDS"
 
 test:
 	@.ci/install-packages $(BUILD_PACKAGES) $(CORE_PACKAGES) git python3
@@ -126,7 +126,8 @@ format:
 # plpgsql_check needs a server with the schema, which the built agent installs.
 lint: agent
 	@echo "== lints"
-	cargo clippy --workspace --all-targets -- -D warnings
+	cargo clippy --workspace --all-targets --features pgaa-fuzz/targets -- -D warnings
+	RUSTDOCFLAGS="-D rustdoc::broken-intra-doc-links" cargo doc --workspace --lib --features pgaa-fuzz/targets --no-deps --document-private-items
 	agent/module/build --check
 	cargo test --workspace --test integration -- --exact sql::checked::plpgsql_check_finds_no_error
 
@@ -183,9 +184,13 @@ assert-test: nextest packages agent
 # The release is first built outside the namespace, so that its cache has the module for this machine's PostgreSQL.
 test-16: nextest packages build
 	@.ci/release $(NEWEST_RELEASE) >/dev/null
-	.ci/with-postgres-16 agent/module/build 16
+	agent/module/build 16
 	@.ci/with-postgres-16 .ci/release $(NEWEST_RELEASE) 16 >/dev/null
 	.ci/with-postgres-16 .ci/tests stage test check
+
+test-18: nextest boot-packages build
+	@.ci/release $(NEWEST_RELEASE) 18 >/dev/null
+	PGAA_TEST_RELEASE=testing .ci/tests stage test check
 
 deb:
 	@.ci/install-packages $(BUILD_PACKAGES)
@@ -219,13 +224,13 @@ bench:
 	cargo build --workspace --bin pgaa-bench --example slow_disk
 	PGAA_TEST_AGENT=$(abspath $(TARGET))/release/pgaa-agent $(TARGET)/debug/pgaa-bench $(PARTS)
 
+# The parsers are safe Rust, so they need no sanitizer, and no nightly toolchain.
 fuzz:
 	@.ci/install-packages $(BUILD_PACKAGES) g++
-	@command -v cargo-fuzz >/dev/null || cargo install --locked cargo-fuzz
-	@rustup toolchain list | grep -q nightly || rustup toolchain install nightly --profile minimal
-	cd tests/fuzz && for target in $$(cargo +nightly fuzz list); do \
+	@command -v cargo-fuzz >/dev/null || cargo install --locked --debug cargo-fuzz
+	for target in $$(cargo fuzz list --fuzz-dir tests/fuzz); do \
 	    echo "== fuzz $$target, $(FUZZ_SECONDS) s"; \
-	    mkdir -p corpus/$$target; \
-	    cargo +nightly fuzz run $$target corpus/$$target seeds/$$target -- \
+	    mkdir -p tests/fuzz/corpus/$$target; \
+	    cargo fuzz run --fuzz-dir tests/fuzz --dev --sanitizer none --features run $$target tests/fuzz/{corpus,seeds}/$$target -- \
 	        -max_total_time=$(FUZZ_SECONDS) -print_final_stats=1; \
 	done

@@ -1,6 +1,7 @@
 # The server module changes internals of PostgreSQL and pglogical, so an update of their packages can break it
-# without any commit of ours. This runs `make test check` with the packages that Debian has today, and
-# `make test-16` with conda-forge's newest PostgreSQL 16.
+# without any commit of ours. This runs `make test check` with the packages that Debian has today,
+# `make test-16` with conda-forge's newest PostgreSQL 16, and `make test-18` with Debian testing. `make assert-test`
+# builds the newest source with assertions.
 name: Newest packages
 
 on:
@@ -23,6 +24,8 @@ jobs:
         target: [test, check]
         include:
           - { release: bookworm, target: test-16 }
+          - { release: bookworm, target: test-18 }
+          - { release: bookworm, target: assert-test }
     container:
       image: debian:${{ matrix.release }}
       # Network namespaces and mounts.

@@ -21,15 +21,16 @@ jobs:
     container: debian:bookworm
     steps:
       - name: Install what fetches the rest
-        run: apt-get update && apt-get install --yes --no-install-recommends binutils ca-certificates curl git make
+        run: apt-get update && apt-get install --yes --no-install-recommends binutils bzip2 ca-certificates curl git make
       - uses: actions/checkout@v4
       - uses: dtolnay/rust-toolchain@master
         with:
           toolchain: 1.95.0
+      - uses: mamba-org/setup-micromamba@v2
       - name: Build
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
-          make deb
+          make deb MAJORS="15 16 17 18"
           cd target/debian
           test -e "pgaa-agent_${GITHUB_REF_NAME#v}_${{ matrix.architecture }}.deb"
       - uses: actions/upload-artifact@v4

@@ -7,8 +7,8 @@ use crate::wal_guard::format_size;
 /// PostgreSQL 15.8 is the first that the agent's sessions work with.
 const VERSION_MIN: u32 = 150_008;
 
-/// The major versions that Debian's stable releases have, and the package a module for.
-const SUPPORTED: [u32; 2] = [15, 17];
+/// The major versions that the package has a module for.
+const SUPPORTED: [u32; 4] = [15, 16, 17, 18];
 
 /// The checklist.
 #[must_use]
@@ -44,7 +44,7 @@ fn check_server(facts: &DatabaseFacts) -> Vec<CheckLine> {
     } else if !SUPPORTED.contains(&major) {
         check.warn(
             format!("the package has no server module for {version}"),
-            format!("make deb MAJORS={major}"),
+            "move the database to PostgreSQL 15 to 18",
         );
     }
     if facts.is_standby {
