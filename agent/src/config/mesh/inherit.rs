@@ -1,7 +1,7 @@
-//! The settings of `config set` that a restored mesh keeps: see `docs/backup.md`.
+//! The settings that a restored mesh keeps: see `docs/backup.md`.
 
 use super::public_value;
-use crate::config::Loaded;
+use crate::config::{Loaded, WriteMode};
 use data_encoding::HEXLOWER;
 use pgaa_core::cluster::mesh_config::{Inheritance, MeshConfig};
 use ring::digest::{SHA256, digest};
@@ -18,6 +18,8 @@ const REPOSITORY_KEYS: [&str; 9] = [
     "backup.repository",
     "backup.uri_style",
 ];
+
+const MODE: &str = "writes.mode";
 
 /// Eight hexadecimal digits.
 fn short_digest(text: &str) -> String {
@@ -53,6 +55,10 @@ pub fn overrides_repository(node: &Loaded) -> bool {
 pub fn for_restore(node: &Loaded, earlier: Inheritance) -> Inheritance {
     let (mut values, mut former) = (node.mesh.values.clone(), earlier.former);
     values.retain(|name, _| !REPOSITORY_KEYS.contains(&name.as_str()));
+    // The database depends on it, wherever it is set: with one writer, sequences have no ranges.
+    if node.settings.writes.mode == WriteMode::Home {
+        values.extend(node.merged.stated(MODE).map(|it| (MODE.to_owned(), it)));
+    }
     for (name, value) in &values {
         let known = [Some(value.clone()), node.files.stated(name)]
             .into_iter()
@@ -98,6 +104,9 @@ pub fn inherit_settings(stored: &Inheritance, machine: &Loaded) -> (MeshConfig, 
     });
     changes.extend(drop_invalid(&mut config, machine));
     changes.extend(limit_copies(&mut config, machine));
+    if !config.values.is_empty() {
+        config.version = config.version.max(1);
+    }
     (config, changes)
 }
 
@@ -135,11 +144,52 @@ fn limit_copies(config: &mut MeshConfig, machine: &Loaded) -> Vec<String> {
             .and_then(|it| it.parse::<u16>().ok());
         if let Some(wanted) = wanted.filter(|it| *it > nodes) {
             config.values.insert(name.to_owned(), nodes.to_string());
-            config.version = config.version.max(1);
             changes.push(format!(
                 "{name} is {nodes} instead of {wanted}, because the mesh starts with no more nodes"
             ));
         }
     }
     changes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::{MachineFacts, Merged};
+    use std::path::Path;
+
+    fn machine(writes: &str, mesh: MeshConfig) -> Loaded {
+        let text = format!(
+            "[cluster]\nname = \"shop\"\nbootstrap_expect = 1\n[postgres]\ndatabase = \"shop\"\n[writes]\n{writes}"
+        );
+        let (files, problems) = Merged::of_text(Path::new("agent.toml"), &text);
+        let facts = MachineFacts {
+            root: "/nonexistent".into(),
+            host_name: "a".to_owned(),
+            credentials_dir: None,
+        };
+        Loaded::of(files, mesh, &facts, problems).unwrap()
+    }
+
+    /// The node that a machine with these lines becomes, from a backup of `original`.
+    fn restore(original: &Loaded, writes: &str) -> Loaded {
+        let stored = for_restore(original, Inheritance::default());
+        let (config, _) = inherit_settings(&stored, &machine(writes, MeshConfig::default()));
+        assert_eq!(config.is_initial(), config.values.is_empty());
+        machine(writes, config)
+    }
+
+    #[test]
+    fn one_writer_returns_unless_the_new_machine_states_a_mode() {
+        let (home, any) = ("mode = \"home\"", "mode = \"any\"");
+        let mode = |node: &Loaded| node.settings.writes.mode;
+        let original = machine(home, MeshConfig::default());
+        assert_eq!(mode(&restore(&original, "")), WriteMode::Home);
+        assert_eq!(mode(&restore(&original, any)), WriteMode::Any);
+        let restored = restore(&original, home);
+        assert!(restored.mesh.values.is_empty());
+        assert_eq!(mode(&restore(&restored, "")), WriteMode::Home);
+        let anywhere = machine(any, MeshConfig::default());
+        assert!(for_restore(&anywhere, Inheritance::default()).is_empty());
+    }
 }

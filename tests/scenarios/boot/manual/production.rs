@@ -137,6 +137,7 @@ fn one_page_leads_from_empty_machines_to_a_drill() -> Result<()> {
         let rows = follow(drill, &check_drill)?;
         let lines: Vec<&str> = rows.trim().lines().map(str::trim).collect();
         ensure!(lines.ends_with(&["1", "(1 row)"]), "{rows:?}");
+        await_no_problems(yard, &[drill])?;
         let source = drill.shell("findmnt -no SOURCE --target /var/lib/postgresql/*/main/base")?;
         ensure!(source == volume.device, "the database is on {source}");
         Ok(())
