@@ -18,6 +18,8 @@ enum Procedure {
     Restart,
     Replace,
     LoseTwo,
+    /// One successor has booted before the operator removes the two.
+    LoseTwoBootOne,
     LoseAll,
     Drill,
     RotateKeys,
@@ -85,7 +87,7 @@ fn one_writer_survives_all_procedures_in_any_order() -> Result<()> {
 
 #[test]
 fn a_mesh_that_writes_anywhere_survives_the_loss_of_its_majority() -> Result<()> {
-    play(false, &[(LoseTwo, 2)])
+    play(false, &[(LoseTwo, 2), (LoseTwoBootOne, 0)])
 }
 
 #[test]
@@ -103,7 +105,8 @@ fn play(has_one_writer: bool, steps: &[(Procedure, usize)]) -> Result<()> {
                 Configure => mesh.configure(machine),
                 Restart => mesh.restart(machine),
                 Replace => mesh.replace(&[machine]),
-                LoseTwo => mesh.lose_all_but(machine),
+                LoseTwo => mesh.lose_all_but(machine, 0),
+                LoseTwoBootOne => mesh.lose_all_but(machine, 1),
                 LoseAll => mesh.lose_all(),
                 Drill => mesh.drill(),
                 RotateKeys => mesh.rotate_keys(machine),
@@ -261,7 +264,8 @@ impl<'a> Lifetime<'a> {
         self.yard.machines()[3].switch_on()
     }
 
-    fn lose_all_but(&mut self, survivor: usize) -> Result<()> {
+    /// `early` successors, with the names and addresses of lost members, boot before the removal.
+    fn lose_all_but(&mut self, survivor: usize, early: usize) -> Result<()> {
         let (members, safe) = (self.members(), self.client.position());
         self.yard
             .eventually(seconds(30), "the survivor has the commits", || {
@@ -271,22 +275,25 @@ impl<'a> Lifetime<'a> {
         lost.iter()
             .try_for_each(|number| members[*number].cut_power())?;
         self.client.excuse(safe..=self.client.position());
+        self.replace(&lost[..early])?;
+        let members = self.members();
         let page = Section::of("lost-majority", "Continue with the survivors")?;
         let [list, remove, wait] = page
             .with("db2", members[lost[0]].name())?
             .with("db3", members[lost[1]].name())?
             .commands()?;
         self.yard.eventually(seconds(60), "both are down", || {
-            ensure!(
-                follow(members[survivor], &format!("set +e\n{list}true"))?
-                    .matches("down")
-                    .count()
-                    == 2
-            );
+            let listed = follow(members[survivor], &format!("set +e\n{list}true"))?;
+            ensure!(listed.matches("down").count() == 2, "{listed}");
+            let status = members[survivor].status()?;
+            ensure!(status.members.len() == 3 + early, "{listed}");
+            let findings = status.findings.iter();
+            let forced = findings.filter(|it| it.command.contains("--force"));
+            ensure!(forced.count() == 2, "{:?}", status.findings);
             Ok(())
         })?;
         follow(members[survivor], &remove)?;
-        self.replace(&lost)?;
+        self.replace(&lost[early..])?;
         self.yard.await_mesh(MESH_MAX, &self.members())?;
         follow(self.members()[survivor], &wait).map(drop)
     }
