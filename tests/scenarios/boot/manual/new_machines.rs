@@ -151,12 +151,30 @@ fn an_empty_mesh_names_the_lost_ones_backups_and_the_next_restore_needs_its_id()
         }
         yard.await_mesh(MESH_MAX, &all)?;
         order(yard, &all, 2, "1a 1b 1c 2a 2b 2c")?;
+        check_current_has_no_secrets(all[0], laptop)?;
         // The command doesn't see the credentials.
         all[1].run("systemctl", &["stop", "pgaa-agent"])?;
         let [list] = Section::of("backup", "What can be restored")?.commands()?;
         ensure!(follow(all[1], &list)?.contains(&format!("of its ancestor, mesh {lost}")));
         Ok(())
     })
+}
+
+fn check_current_has_no_secrets(member: &Machine, laptop: &Laptop) -> Result<()> {
+    let current = "pgaa-agent cloud-init current";
+    let refusal = member.shell(&format!("! {current} 2>&1"))?;
+    ensure!(refusal.contains("--token-file"), "{refusal}");
+    let user_data = member.shell(&format!("{current} --token-file /root/token"))?;
+    let token = member.shell("cat /root/token")?;
+    ensure!(token.starts_with("pgaa1.") && user_data.contains("pgaa.backup-cipher"));
+    for secret in [
+        token,
+        laptop.read("backup-key")?,
+        laptop.read("backup-cipher")?,
+    ] {
+        ensure!(!user_data.contains(secret.trim()), "{user_data}");
+    }
+    Ok(())
 }
 
 fn restore_with_credentials(yard: &mut Yard, laptop: &Laptop) -> Result<()> {
