@@ -253,9 +253,41 @@ def test_the_chart_takes_over_the_manifest_of_release_0_3(tmp_path, monkeypatch)
     ledger.check(sql, [*PODS, "pgaa-3"])
 
 
+def test_a_release_of_0_4_is_upgraded_and_keeps_its_names(tmp_path):
+    def objects():
+        return set(shell("kubectl get -o name statefulset,deployment,service,pvc,pdb,configmap").split())
+
+    run("bash", "-c", f"git archive --prefix=old/ c364406:packaging/kubernetes/chart | tar -xC {tmp_path}", cwd=ROOT)
+    install = manual("Install")[0].replace("packaging/kubernetes/chart", "./old")
+    shell(install.replace("registry.example.com/pgaa:0.5.0", f"localhost/pgaa:released {SMALL_RESERVE}"))
+    ledger = create_table()
+    before = objects(), password()
+    with load(ledger, "the new chart and image"):
+        shell(f"helm upgrade pgaa packaging/kubernetes/chart --reuse-values --set image={IMAGE} --wait --timeout 10m")
+        shell("kubectl rollout status statefulset pgaa")
+        await_mesh()
+    assert (objects(), password()) == before
+    assert [get(f"pod {pod}")["spec"]["containers"][0]["image"] for pod in PODS] == [IMAGE] * 3
+    ledger.check(sql, PODS)
+
+    shell("helm create shop; cp -r packaging/kubernetes/chart shop/charts/pgaa; rm -r shop/templates/*")
+    values = f"--set pgaa.image={IMAGE},pgaa.mode=home,pgaa.settings.slots.reserve_percent=2"
+    with load(ledger, "the chart becomes a dependency"):
+        shell(f"helm upgrade pgaa ./shop --reset-values {values} --wait --timeout 10m")
+    assert (objects(), password()) == before
+    ledger.check(sql, PODS)
+
+    new = "it's $(new) \\ %"
+    shell(f"helm upgrade pgaa ./shop --reuse-values --set-literal pgaa.password={shlex.quote(new)}")
+    assert password() == new and not shell("kubectl get job,secret -l app.kubernetes.io/component=password -o name")
+    for pod in PODS:
+        login = f"kubectl exec {pod} -- env PGPASSWORD={shlex.quote(new)} psql -h {pod} -U shop -Atc 'select user'"
+        assert eventually(lambda login=login: shell(login), 30) == "shop"
+
+
 def test_two_clusters_form_one_mesh(tmp_path):
     start_cluster("2", "5")
-    (tmp_path / "sites.yaml").write_text(*manual("Two clusters", "yaml"))
+    (tmp_path / "sites.yaml").write_text(manual("Two clusters", "yaml")[0])
     shell(*manual("Two clusters"))
     pods = ["pgaa-0", "pgaa-1", "--context west pgaa-0"]
     await_mesh(pods)
@@ -268,4 +300,26 @@ def test_two_clusters_form_one_mesh(tmp_path):
     for name in ("west-pgaa-0", "east-pgaa-1"):
         with load(ledger, f"east, to {name}"), load(ledger, f"west, to {name}", "m5", "west"):
             agent("pgaa-0", f"home move {name}")
+    ledger.check(sql, pods)
+
+
+def test_with_a_witness_the_homes_cluster_can_be_lost(tmp_path):
+    start_cluster("2", "5")
+    (tmp_path / "sites.yaml").write_text(manual("Two clusters", "yaml")[1])
+    shell(*manual("Two clusters"))
+    # A second release in the east stands in for the third cluster.
+    shell(f"helm install third packaging/kubernetes/chart --set site=third,image={IMAGE} -f sites.yaml -f secrets.yaml")
+    pods = ["pgaa-0", "--context west pgaa-0"]
+    shell("kubectl wait --for=condition=Ready pod/third-0 --timeout=5m")
+    eventually(lambda: agent("third-0", "wait --for=converged"))
+    assert [it["name"] for it in status("pgaa-0")["witnesses"]] == ["third-third-0"]
+    assert not shell("kubectl get deployment,secret -l app.kubernetes.io/instance=third -o name | grep -v token || :")
+    assert b"10.45.1.3" not in base64.b64decode(get("secret pgaa-app")["data"]["uri_all_hosts"])
+    ledger = create_table()
+    eventually(lambda: agent("pgaa-0", "home move west-pgaa-0"))
+    with load(ledger, "the home's site is lost"):
+        run(*HOSTS, "cut", "m5")
+    with load(ledger, "its return"):
+        run(*HOSTS, "machine", "5")
+        eventually(lambda: problems("pgaa-0") == [])
     ledger.check(sql, pods)

@@ -19,8 +19,7 @@ name: shop
 database: shop
 user: shop
 
-# The user's first password, and the join token. Each is generated if it is empty. A later password changes only the secret,
-# so set it with ALTER ROLE too.
+# The user's password, and the join token. Each is generated if it is empty. An upgrade with another password changes the role's.
 password: ""
 token: ""
 # With false, you provide the secrets RELEASE-token (key: token) and RELEASE-app (key: password).
@@ -43,6 +42,8 @@ settings: {}
 # For a mesh across clusters: the address of each node, by site, and this cluster's site. They replace `replicas`.
 sites: {}
 site: ""
+# The one of those sites that has a witness instead of servers.
+witnessSite: ""
 # How a node's service gets that address: externalIP or LoadBalancer.
 addressType: externalIP
 

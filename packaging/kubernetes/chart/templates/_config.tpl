@@ -7,6 +7,19 @@
 {{- end -}}
 {{- end -}}
 
+{{/* "true" if this cluster has the witness, and empty otherwise. */}}
+{{- define "pgaa.isWitness" -}}
+{{- with .Values.witnessSite -}}
+{{- if ne 1 (dig . list $.Values.sites | len) }}{{ fail "witnessSite must be a key of sites, with one address" }}{{ end -}}
+{{- if eq . $.Values.site }}true{{ end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* The sites that have servers, as JSON. */}}
+{{- define "pgaa.serverSites" -}}
+{{- default "" .Values.witnessSite | omit .Values.sites | toJson -}}
+{{- end -}}
+
 {{/* The number of the nodes' services. */}}
 {{- define "pgaa.services" -}}
 {{- include "pgaa.replicas" . | max (empty .Values.sites | ternary .Values.maxReplicas 0) -}}
@@ -38,15 +51,21 @@
   "paths" (dict "state_dir" "/var/lib/postgresql/pgaa")
   "backup" $v.backup
   "restore" $v.restore -}}
+{{- $servers := empty $v.witnessSite | ternary 0 1 | sub (len $seeds) -}}
 {{- if eq $v.mode "home" -}}
 {{- $_ := set $config "writes" (dict "mode" "home") -}}
-{{- $_ := set $config "durability" (dict "copies" (len $seeds | min 2) "confirm" "stored") -}}
+{{- $_ := set $config "durability" (dict "copies" (min $servers 2) "confirm" "stored") -}}
 {{- end -}}
 {{- if $v.sites -}}
 {{- $_ := set $config "node" (dict "site" $v.site) -}}
 {{- $_ := set $config.network "profile" "wan" -}}
 {{- end -}}
-{{- range $section, $keys := mergeOverwrite (deepCopy $config) $v.settings }}
+{{- $config = mergeOverwrite (deepCopy $config) $v.settings -}}
+{{- if include "pgaa.isWitness" . -}}
+{{- $_ := set $config.node "role" "witness" -}}
+{{- $config = omit $config "backup" "restore" -}}
+{{- end -}}
+{{- range $section, $keys := $config }}
 {{- if $keys }}
 [{{ $section }}]
 {{- include "pgaa.assignments" (list "" $keys) }}
@@ -73,7 +92,7 @@
 {{- range include "pgaa.services" . | int | until -}}
 {{- $nodes = list (print "node-" .) (printf "%s-node-%d" $name .) $local | append $nodes -}}
 {{- end -}}
-{{- range $site, $addresses := omit .Values.sites .Values.site }}{{ range $number, $address := $addresses -}}
+{{- range $site, $addresses := omit (include "pgaa.serverSites" . | fromJson) .Values.site }}{{ range $number, $address := $addresses -}}
 {{- $nodes = list (printf "%s-%d" $site $number) $address " backup inter 1s fastinter 500ms" | append $nodes -}}
 {{- end }}{{ end -}}
 global

@@ -1,5 +1,7 @@
 {{- $name := include "pgaa.name" . }}
-{{- range $component, $_ := dict "database" $name "proxy" (print $name "-proxy") }}
+{{- $components := dict "database" $name }}
+{{- if not (include "pgaa.isWitness" .) }}{{ $_ := set $components "proxy" (print $name "-proxy") }}{{ end }}
+{{- range $component, $_ := $components }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget

@@ -1,4 +1,6 @@
 {{- $name := include "pgaa.name" . }}
+{{- $isWitness := include "pgaa.isWitness" . }}
+{{- $backups := empty $isWitness | ternary .Values dict }}
 {{- $prefix := empty .Values.sites | ternary "" (print .Values.site "-") }}
 {{- if gt (print $prefix $name | len) 29 }}
 {{- fail "a node's name has at most 32 characters: shorten the name of the release or the site, or set fullnameOverride" }}
@@ -86,7 +88,7 @@ spec:
           # A rollout continues when this node has caught up. There is no liveness probe, because it would stop
           # a working server together with its agent.
           readinessProbe:
-            httpGet: {path: "/readyz?max_lag=10s", port: probes}
+            httpGet: {path: "{{ empty $isWitness | ternary "/readyz?max_lag=10s" "/livez" }}", port: probes}
             periodSeconds: 2
             failureThreshold: 1
           resources: {{ toJson .Values.resources }}
@@ -97,7 +99,7 @@ spec:
             - {name: data, mountPath: /var/lib/postgresql}
             - {name: shared-memory, mountPath: /dev/shm}
             - {name: configuration, mountPath: /etc/pgaa, readOnly: true}
-            {{- if .Values.backupVolume }}
+            {{- if $backups.backupVolume }}
             - {name: backup, mountPath: /backup}
             {{- end }}
       volumes:
@@ -111,10 +113,10 @@ spec:
               - configMap: {name: {{ $name }}}
               - secret: {name: {{ $name }}-token}
               - secret: {name: {{ $name }}-app, optional: true, items: [{key: password, path: owner-password}]}
-              {{- with .Values.backupSecret }}
+              {{- with $backups.backupSecret }}
               - secret: {name: {{ quote . }}}
               {{- end }}
-        {{- with .Values.backupVolume }}
+        {{- with $backups.backupVolume }}
         - {{ merge (dict "name" "backup") . | toJson }}
         {{- end }}
   # The database and the node's identity belong together: one volume has both.

@@ -1,3 +1,4 @@
+{{- if not (include "pgaa.isWitness" .) }}
 {{- $name := print (include "pgaa.name" .) "-proxy" }}
 apiVersion: v1
 kind: ConfigMap
@@ -61,3 +62,4 @@ spec:
       volumes:
         - name: configuration
           configMap: {name: {{ $name }}}
+{{- end }}

@@ -1,4 +1,5 @@
 {{- $name := include "pgaa.name" . }}
+{{- if not (include "pgaa.isWitness" .) }}
 # Applications connect here. It always leads to a node that takes writes.
 apiVersion: v1
 kind: Service
@@ -25,6 +26,7 @@ spec:
   selector: {app.kubernetes.io/name: {{ $name }}}
   ports:
     - {name: postgresql, port: 5432, targetPort: postgresql}
+{{- end }}
 ---
 # The pods' names, and their metrics.
 apiVersion: v1
