@@ -99,6 +99,8 @@ pub(super) fn advance_stage(view: &View<'_>, plan: &mut Plan) {
     if let Some(gate) = &gate {
         plan.waiting.push(WaitingOn::new("clock", gate.text()));
     }
+    // A ready node grants the schema lease, and each schema change is stamped with the ordinal.
+    plan_ordinal(view, plan);
     match view.inputs.lifecycle.stage {
         Stage::Founding => advance_founder(view, plan, gate.is_none()),
         Stage::Joining(JoinPhase::Leasing) => {
@@ -138,7 +140,6 @@ pub(super) fn advance_stage(view: &View<'_>, plan: &mut Plan) {
         Stage::Leaving => advance_leaving(view, plan),
         Stage::Single | Stage::Left => {}
     }
-    plan_ordinal(view, plan);
 }
 
 fn plan_ordinal(view: &View<'_>, plan: &mut Plan) {

@@ -90,6 +90,18 @@ fn founding_ends_when_every_edge_is_seen_both_ways() {
 }
 
 #[test]
+fn a_founder_takes_its_ordinal_before_it_is_ready() {
+    let mut world = World::converged();
+    world.lifecycle.stage = Stage::Founding;
+    world.lifecycle.ordinal = None;
+    world.postgres_mut().gate_open = false;
+    assert_eq!(
+        world.text(),
+        "do take ordinal 1\ndo become ready\ndo allow client connections\n"
+    );
+}
+
+#[test]
 fn a_silent_founder_is_left_behind_by_a_majority_after_the_wait() {
     let mut world = World::converged();
     world.lifecycle.stage = Stage::Founding;
