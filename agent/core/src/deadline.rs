@@ -61,6 +61,25 @@ impl Patience {
     }
 }
 
+/// A delay that doubles with each retry.
+#[derive(Debug, Clone, Copy)]
+pub struct Backoff {
+    /// The delay before the first retry.
+    pub min: Duration,
+    /// The longest delay.
+    pub max: Duration,
+}
+
+impl Backoff {
+    /// The delay that follows so many earlier retries.
+    #[must_use]
+    pub fn after(self, retries: u32) -> Duration {
+        self.min
+            .saturating_mul(2_u32.saturating_pow(retries))
+            .min(self.max)
+    }
+}
+
 /// Measures for how long a mark of progress has stood still.
 #[derive(Debug)]
 pub struct Silence<T> {
@@ -167,6 +186,16 @@ impl Deadlines {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_backoff_doubles_up_to_its_maximum() {
+        let backoff = Backoff {
+            min: Duration::from_secs(2),
+            max: Duration::from_secs(9),
+        };
+        let delays = [0, 1, 2, 3, u32::MAX].map(|retries| backoff.after(retries).as_secs());
+        assert_eq!(delays, [2, 4, 8, 9, 9]);
+    }
 
     const FIRST: Duration = Duration::from_secs(5);
 

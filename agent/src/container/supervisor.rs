@@ -12,6 +12,7 @@ use log::{info, warn};
 use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
+use pgaa_core::deadline::Backoff;
 use pgaa_core::time::Mono;
 use std::fs::{self, File};
 use std::os::unix::net::UnixStream;
@@ -23,10 +24,11 @@ use tokio::signal::unix::{self, SignalKind, signal};
 /// The interval between two checks for a requested or due restart.
 const POLL: Duration = Duration::from_millis(250);
 
-/// The first delay before a failed process is restarted; it doubles each time. The agent reverts a failed start within
-/// the longest pause.
-const BACKOFF_MIN: Duration = Duration::from_millis(500);
-const BACKOFF_MAX: Duration = Duration::from_secs(30);
+/// The delay before a failed process is restarted. The agent reverts a failed start within the longest one.
+const RESTART: Backoff = Backoff {
+    min: Duration::from_millis(500),
+    max: Duration::from_secs(30),
+};
 
 /// `EX_CONFIG`: a restart would fail in the same way.
 const MISCONFIGURED: i32 = 78;
@@ -45,7 +47,7 @@ pub enum StopReason {
 struct Service {
     running: Option<(Pid, Mono)>,
     start_at: Option<Mono>,
-    backoff: Duration,
+    retries: u32,
 }
 
 impl Service {
@@ -77,12 +79,12 @@ impl Service {
         if self
             .running
             .take()
-            .is_some_and(|(_, since)| now.since(since) > BACKOFF_MAX)
+            .is_some_and(|(_, since)| now.since(since) > RESTART.max)
         {
-            self.backoff = Duration::ZERO;
+            self.retries = 0;
         }
-        self.backoff = (self.backoff * 2).clamp(BACKOFF_MIN, BACKOFF_MAX);
-        self.start_at = Some(now.plus(self.backoff));
+        self.start_at = Some(now.plus(RESTART.after(self.retries)));
+        self.retries += 1;
     }
 }
 

@@ -11,6 +11,7 @@ use crate::cluster::reachability::Reach;
 use crate::cluster::record::{EdgeReport, EdgeState, JoinPhase, NodeRecord};
 use crate::cluster::roster::Roster;
 use crate::cluster::state::NodeState;
+use crate::deadline::Backoff;
 use crate::finding::{Finding, FindingCode, Health, Subject, WaitingOn};
 use crate::ids::{DataEpoch, Lsn, NodeId, subscription_name};
 use crate::observed::{OrderFacts, PostgresFacts, Route, SubscriptionFacts};
@@ -23,9 +24,11 @@ use std::time::Duration;
 /// moment to start, and a kick ends one that has just attached.
 const DOWN_BEFORE_KICK: Duration = Duration::from_millis(800);
 
-/// The pause between two kicks doubles from here to [`KICK_PAUSE_MAX`].
-const KICK_PAUSE: Duration = Duration::from_secs(1);
-const KICK_PAUSE_MAX: Duration = Duration::from_secs(30);
+/// The pause between two kicks.
+const KICK_PAUSE: Backoff = Backoff {
+    min: Duration::from_secs(1),
+    max: Duration::from_secs(30),
+};
 
 /// An absence shorter than this leaves TCP connections in working order.
 const ABSENCE_NOTED: Duration = Duration::from_millis(1500);
@@ -242,11 +245,7 @@ fn outage_reason(view: &View<'_>, name: &str) -> Option<&'static str> {
     if now.since(*down_since) < DOWN_BEFORE_KICK {
         return None;
     }
-    let pause = kicked.map_or(Duration::ZERO, |(_, times)| {
-        KICK_PAUSE
-            .saturating_mul(1_u32 << (*times).min(5))
-            .min(KICK_PAUSE_MAX)
-    });
+    let pause = kicked.map_or(Duration::ZERO, |(_, times)| KICK_PAUSE.after(*times));
     let rested = kicked.is_none_or(|(at, _)| now.since(*at) >= pause);
     rested.then_some("it is down, and its provider answers")
 }

@@ -5,6 +5,7 @@ use super::resync::diverged_end;
 use super::{Plan, View, spools};
 use crate::cluster::lifecycle::Stage;
 use crate::cluster::record::JoinPhase;
+use crate::deadline::Backoff;
 use crate::finding::{Finding, FindingCode, Health, Subject, WaitingOn};
 use crate::ids::{NodeId, pglogical_node_name};
 use crate::observed::{Link, Route, SubscriptionFacts};
@@ -20,8 +21,10 @@ const IDLE_MAX: Duration = Duration::from_secs(10);
 const REQUEST_MAX: Duration = Duration::from_millis(500);
 
 /// The shortest relay doubles from here, while the author's own stream delivers nothing in between.
-const SPELL_MIN: Duration = Duration::from_secs(1);
-const SPELL_DOUBLINGS_MAX: u32 = 5;
+const SPELL_MIN: Backoff = Backoff {
+    min: Duration::from_secs(1),
+    max: Duration::from_secs(32),
+};
 
 /// This node's subscriptions to members and to removed nodes, by provider.
 pub(super) struct Inbound<'a> {
@@ -199,9 +202,7 @@ fn classify_supply(
     };
     let works = match (&facts.order.route, inputs.memory.relayed.get(name)) {
         (Route::Relayed(_), spell) => {
-            let least = spell.map_or(SPELL_MIN, |spell| {
-                SPELL_MIN * (1 << spell.before.min(SPELL_DOUBLINGS_MAX))
-            });
+            let least = SPELL_MIN.after(spell.map_or(0, |spell| spell.before));
             link == Some(&Link::Free) && lasts(spell.and_then(|spell| spell.since.as_ref()), least)
         }
         _ if stuck.is_some() => return Supply::Held,

@@ -5,6 +5,7 @@ use super::{Inputs, Plan, View};
 use crate::cluster::lifecycle::Stage;
 use crate::cluster::reachability::Reach;
 use crate::cluster::record::{EdgeState, JoinPhase, NodeRecord};
+use crate::deadline::Backoff;
 use crate::finding::{Finding, FindingCode, Health, Subject};
 use crate::ids::{DataEpoch, NodeId, pglogical_node_name, subscription_name};
 use crate::observed::SlotFacts;
@@ -19,9 +20,11 @@ const ABSENCE_NOTED: Duration = Duration::from_millis(1500);
 /// before that sender counts as stale. A subscriber that connects says so within a second.
 const UNREAD_BEFORE_END: Duration = Duration::from_secs(2);
 
-/// The pause between two senders that are ended on a subscriber's word doubles up to the longest.
-const END_PAUSE: Duration = Duration::from_secs(2);
-const END_PAUSE_MAX: Duration = Duration::from_secs(60);
+/// The pause between two senders that are ended on a subscriber's word.
+const END_PAUSE: Backoff = Backoff {
+    min: Duration::from_secs(2),
+    max: Duration::from_secs(60),
+};
 
 /// The end of the name of the slot that `subscriber` reads on `provider`. pglogical builds the
 /// name as `pgl_<database>_<provider>_<subscription>` (`gen_slot_name` in its source).
@@ -185,8 +188,7 @@ fn is_unread(view: &View<'_>, record: &NodeRecord, slot: &str) -> bool {
         return false;
     };
     let rested = unread.ended.is_none_or(|(at, version, times)| {
-        let pause = END_PAUSE.saturating_mul(1_u32 << times.min(5));
-        record.version != version && now.since(at) >= pause.min(END_PAUSE_MAX)
+        record.version != version && now.since(at) >= END_PAUSE.after(times)
     });
     says_so && answers && long(unread.since) && long(*serves_since) && rested
 }

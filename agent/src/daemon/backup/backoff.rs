@@ -2,6 +2,7 @@
 
 use super::job::BackupJob;
 use pgaa_core::backup::BackupKind;
+use pgaa_core::deadline;
 use pgaa_core::time::Mono;
 use std::time::Duration;
 
@@ -47,8 +48,8 @@ impl Attempt {
     }
 
     pub fn note_failure(&mut self, now: Mono, problem: String, pause_max: Duration) {
-        let pause = AGAIN_MIN.saturating_mul(1 << self.failures.min(10));
-        self.not_before = Some(now.plus(pause.min(pause_max)));
+        let (min, max) = (AGAIN_MIN, pause_max);
+        self.not_before = Some(now.plus(deadline::Backoff { min, max }.after(self.failures)));
         self.failures += 1;
         self.succeeded = false;
         self.problem = Some(problem);

@@ -8,6 +8,7 @@ use crate::trust::{Authority, names};
 use anyhow::bail;
 use log::{debug, warn};
 use pgaa_core::cluster::lifecycle::Stage;
+use pgaa_core::deadline::Backoff;
 use pgaa_core::ids::NodeId;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -22,12 +23,15 @@ const TRUST_PERIOD: Duration = Duration::from_secs(5);
 
 /// How soon a node that has just become a member asks for the CA's key; each time it gets none
 /// it waits twice as long.
-const AUTHORITY_SOON: Duration = Duration::from_millis(250);
+const AUTHORITY_SOON: Backoff = Backoff {
+    min: Duration::from_millis(250),
+    max: TRUST_PERIOD,
+};
 
 /// Fetches the CA's key as soon as this node may hold it, renews its certificate at two thirds of its lifetime, and
 /// shares each change of the tokens.
 pub async fn maintain_certificates(node: Arc<ClusterContext>) {
-    let mut pause = AUTHORITY_SOON;
+    let (mut pause, mut retries) = (AUTHORITY_SOON.min, 0);
     loop {
         let changed = tokio::select! {
             () = node.trust.tokens_changed() => true,
@@ -44,9 +48,10 @@ pub async fn maintain_certificates(node: Arc<ClusterContext>) {
         } else if matches!(stage, Stage::Founding | Stage::Ready) {
             // Until another member holds it, the founder's loss is the end of all enrolling.
             fetch_authority(&node).await;
-            pause = (pause * 2).min(TRUST_PERIOD);
+            retries += 1;
+            pause = AUTHORITY_SOON.after(retries);
         } else {
-            pause = AUTHORITY_SOON;
+            (pause, retries) = (AUTHORITY_SOON.min, 0);
         }
         let renamed = || {
             let names = names::reached_by(&node.credentials.current().certificate);

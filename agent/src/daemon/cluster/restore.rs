@@ -15,6 +15,7 @@ use crate::words;
 use anyhow::{bail, ensure};
 use jiff::tz::TimeZone;
 use log::info;
+use pgaa_core::deadline::Backoff;
 use pgaa_core::restore::first_boot::{FirstBoot, SilenceTimer};
 use pgaa_core::restore::found::Role;
 use pgaa_core::time::Wall;
@@ -27,14 +28,15 @@ const PERIOD: Duration = Duration::from_millis(250);
 /// The interval between two readings of a repository that is empty, or in use.
 const REPOSITORY_PERIOD: Duration = Duration::from_secs(3);
 
-/// The first delay after a failure; it doubles each time. A corrected key or a late package is picked up without a
-/// restart.
-const RETRY_MIN: Duration = Duration::from_secs(5);
-const RETRY_MAX: Duration = Duration::from_secs(60);
+/// A corrected key or a late package is picked up without a restart.
+const RETRY: Backoff = Backoff {
+    min: Duration::from_secs(5),
+    max: Duration::from_secs(60),
+};
 
 /// Runs until the agent stops.
 pub async fn run(node: Arc<ClusterContext>) {
-    let mut retry = RETRY_MIN;
+    let mut retries = 0;
     let mut reported = String::new();
     while let Err(error) = attempt_restore(&node).await {
         let text = format!("the backup can't be restored, so no mesh forms: {error:#}");
@@ -44,8 +46,8 @@ pub async fn run(node: Arc<ClusterContext>) {
         node.formation
             .set_restore(Some(RestoreProgress::Failed(text.clone())));
         reported = text;
-        tokio::time::sleep(retry).await;
-        retry = (retry * 2).min(RETRY_MAX);
+        tokio::time::sleep(RETRY.after(retries)).await;
+        retries += 1;
     }
     node.formation.set_restore(None);
     std::future::pending().await

@@ -5,6 +5,7 @@ use crate::daemon::state::periodic::Job;
 use crate::daemon::state::schema::IndexWork;
 use crate::events::EventKind;
 use crate::postgres::SqlError;
+use pgaa_core::deadline::Backoff;
 use std::pin::pin;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -13,14 +14,14 @@ use tokio::time::sleep;
 const PERIOD: Duration = Duration::from_secs(2);
 const JOB: Job = Job::polling("creating other nodes' indexes", PERIOD).in_stages(|_| true);
 
-/// The interval between the first two attempts, and between later ones at the most: rows of other nodes wait during
-/// each.
-const AFTER_FAILURE: Duration = Duration::from_secs(30);
-const AFTER_FAILURES_MAX: Duration = Duration::from_secs(1800);
+/// The interval between two attempts. Rows of other nodes wait during each.
+const RETRY: Backoff = Backoff {
+    min: Duration::from_secs(30),
+    max: Duration::from_secs(1800),
+};
 
 pub(super) async fn run(node: &SchemaContext) {
-    let (mut runner, mut pause, mut retry_at) =
-        (JOB.runner(node), AFTER_FAILURE, node.clocks.mono());
+    let (mut runner, mut failures, mut retry_at) = (JOB.runner(node), 0, node.clocks.mono());
     loop {
         runner.await_due().await;
         let settled = settle_invalid(node).await;
@@ -28,10 +29,10 @@ pub(super) async fn run(node: &SchemaContext) {
         let retries = node.clocks.mono() >= retry_at;
         let problems = create_pending(node, retries).await;
         if retries && problems.as_ref().is_ok_and(Vec::is_empty) {
-            pause = AFTER_FAILURE;
+            failures = 0;
         } else if retries {
-            retry_at = node.clocks.mono().plus(pause);
-            pause = (pause * 2).min(AFTER_FAILURES_MAX);
+            retry_at = node.clocks.mono().plus(RETRY.after(failures));
+            failures += 1;
         }
         let created = problems.map(|problems| report_problems(node, problems));
         runner.finish(settled.and(created).map_err(Into::into));

@@ -4,7 +4,7 @@
 //! [`LeaseClaim::next_wake`].
 
 use super::{Denial, HOLD, RequestKind, SchemaRequest, SchemaResponse, Term};
-use crate::deadline::Patience;
+use crate::deadline::{Backoff, Patience};
 use crate::ids::{NodeId, Ordinal};
 use crate::quorum::majority_of;
 use crate::time::Mono;
@@ -28,9 +28,11 @@ const LAPSE_MAX: Duration = Duration::from_secs(300);
 /// from the lease meanwhile.
 const MARK_WAIT: Duration = Duration::from_secs(1);
 
-/// The interval between two questions while others have the lease: it doubles from the first to the second.
-const RETRY: Duration = Duration::from_millis(20);
-const RETRY_MAX: Duration = Duration::from_millis(320);
+/// The interval between two questions while others have the lease.
+const RETRY: Backoff = Backoff {
+    min: Duration::from_millis(20),
+    max: Duration::from_millis(320),
+};
 
 /// The interval at which the database is polled: while the lease is used, while another node waits for it, and while an
 /// end mark is awaited.
@@ -190,7 +192,7 @@ pub struct LeaseClaim {
     newest: Term,
     /// The last one that this node held.
     last: Term,
-    pause: Duration,
+    retries: u32,
     patience: Patience,
     obstacle: Option<LeaseObstacle>,
 }
@@ -228,7 +230,7 @@ impl LeaseClaim {
             phase,
             newest: last,
             last,
-            pause: RETRY,
+            retries: 0,
             patience: Patience::default(),
             obstacle: None,
         }
@@ -266,7 +268,7 @@ impl LeaseClaim {
     pub fn note_release(&mut self) {
         if let Phase::Rest { retry } = &mut self.phase {
             *retry = Mono(0);
-            self.pause = RETRY;
+            self.retries = 0;
         }
     }
 
@@ -392,7 +394,7 @@ impl LeaseClaim {
                 return Vec::new();
             }
             self.obstacle = Some(LeaseObstacle::Behind(author));
-            return self.give_up(pending, voters, now.plus(RETRY_MAX));
+            return self.give_up(pending, voters, now.plus(RETRY.max));
         }
         let open = |member: &&NodeId| {
             let answer = pending.answers.get(member);
@@ -412,9 +414,9 @@ impl LeaseClaim {
         let retry = if is_outdated {
             now
         } else {
-            now.plus(self.pause)
+            now.plus(RETRY.after(self.retries))
         };
-        self.pause = (self.pause * 2).min(RETRY_MAX);
+        self.retries = self.retries.saturating_add(1);
         self.obstacle = find_obstacle(pending, voters).or(self.obstacle.take());
         self.give_up(pending, voters, retry)
     }
@@ -443,7 +445,7 @@ impl LeaseClaim {
         };
         self.last = pending.term;
         self.patience = Patience::default();
-        self.pause = RETRY;
+        self.retries = 0;
         self.obstacle = None;
         self.phase = Phase::Held(held);
         self.step(observation, voters, now)
