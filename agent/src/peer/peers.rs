@@ -388,7 +388,7 @@ impl Peers {
     ) -> Result<CompareAnswer, PeerError> {
         let call = async |mut stub: Stub| stub.compare_rows(request).await;
         let reply = self.call(member, WORK_TIMEOUT, call).await;
-        // An older agent reads an unknown kind of request as an empty one.
+        // 9a1ae08 and e6dc4b3 lack some kinds of request, and read those as empty ones.
         if let Err(PeerError::Refused { address, refusal }) = &reply
             && convert::is_unknown_request(refusal)
         {

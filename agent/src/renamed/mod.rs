@@ -68,7 +68,7 @@ pub const RENAMED: &[(NameKind, &str, &str)] = &[
 ];
 
 /// A finding's code in a metric's label and in messages to peers, where a rename must not show: a second series
-/// would alert twice, and an older agent doesn't know the current name.
+/// would alert twice, and an agent of 0.1 doesn't know the current name.
 #[must_use]
 pub fn stable_code(code: &str) -> &str {
     match Code.old(code) {

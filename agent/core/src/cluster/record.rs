@@ -305,7 +305,7 @@ impl NodeRecord {
 /// The home section of a node's record.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HomeAnnouncement {
-    /// Should applications write here now? Says nothing of older agents: they never are the home.
+    /// Should applications write here now? An agent of 9a1ae08 never says so, and is never the home.
     pub able: bool,
     /// The claim to be the home of the mesh; 0: none.
     pub mesh: u64,

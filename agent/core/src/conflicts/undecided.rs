@@ -25,7 +25,7 @@ pub struct UndecidedConflict {
     pub later: String,
     /// The differing values of the older row.
     pub older: String,
-    /// The older row, as its author sent it. Empty if that was too large, and `None` from earlier releases.
+    /// The older row, as its author sent it. Empty if that was too large, and `None` from 9a1ae08.
     pub row: Option<RowValues>,
 }
 

@@ -489,7 +489,7 @@ mod tests {
         let (problems, remarked) = facts(sorted_by("2.36", "2.36"), sorted_by("2.41", "2.41"));
         assert!(problems.is_empty());
         assert_eq!(remarked.len(), 1);
-        // Text that sorts by its bytes has no version. An older agent tells of one alone.
+        // Text that sorts by its bytes has no version. A source may report only one of the two versions.
         for (own, source) in [(("", ""), ("", "")), (("2.36", "2.36"), ("", "2.36"))] {
             let (problems, remarked) =
                 facts(sorted_by(own.0, own.1), sorted_by(source.0, source.1));

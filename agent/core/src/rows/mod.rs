@@ -66,8 +66,8 @@ pub struct Version {
     pub repaired: bool,
 }
 
-/// A [`Version::token`] that matches whichever version the node has. No transaction has this ID, so an agent of an
-/// earlier release finds no row.
+/// A [`Version::token`] that matches whichever version the node has. No transaction has this ID, so an agent before
+/// 0.3.0 finds no row.
 pub const ANY_VERSION: u32 = 0;
 
 /// The state of one key on one node.

@@ -20,7 +20,7 @@ pub enum UnreplicatedKind {
     ReplicaIdentity,
     /// Large objects that a release of 0.1 has created.
     LargeObject,
-    /// Subscriptions to other servers, while an older module keeps what they bring on this node.
+    /// Subscriptions to other servers, while a module of 0.1 keeps what they bring on this node.
     Subscription,
     /// Materialized views that were never refreshed here: they can't be queried.
     EmptyView,

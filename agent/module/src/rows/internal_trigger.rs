@@ -6,7 +6,7 @@ use std::ffi::{CStr, c_char};
 use std::ptr::{null, null_mut};
 
 /// PostgreSQL appends the trigger's OID to these names.
-/// Only earlier releases have created the first, which the agent drops.
+/// Only 656e2a8 and 0.2.0 have created the first, which the agent drops.
 pub const KEEP_NEWER: &[u8] = b"pgaa_keep_newer";
 pub const SEND: &[u8] = b"~pgaa_send";
 

@@ -87,7 +87,7 @@ pub fn discard_checkpoint(node: &AgentState) -> anyhow::Result<()> {
     Ok(durable::remove(&join_file(node, "dump"))?)
 }
 
-/// After a schema change generated columns have another expression on a source with an older module, usually for some
+/// After a schema change generated columns have another expression on a source with a module before 0.3.0, usually for some
 /// seconds. If it stays, this node gets that one, which gives the same values.
 async fn await_definitions(node: &AgentState, server: &Source) {
     let changed = "SELECT pg_catalog.count(*) FROM pgaa.schema_generated";
