@@ -16,14 +16,18 @@ WITH relations AS (
       JOIN pg_catalog.pg_depend AS d ON d.classid = 'pg_catalog.pg_attrdef'::regclass AND d.objid = f.oid
      WHERE d.refclassid = 'pg_catalog.pg_class'::regclass
 ), found (kind, name) AS (
+    -- The rule of pgaa.key_index(), which this database may lack.
     SELECT 'keyless', r.name FROM relations AS r
      WHERE r.relkind = 'r' AND r.relpersistence = 'p'
        AND NOT EXISTS (SELECT FROM pg_catalog.pg_index AS x
                         WHERE x.indrelid = r.oid AND x.indisunique AND x.indisvalid AND x.indimmediate
-                          AND x.indpred IS NULL AND x.indexprs IS NULL
-                          AND NOT EXISTS (SELECT FROM pg_catalog.pg_attribute AS a
-                                           WHERE a.attrelid = r.oid AND a.attnum = ANY (x.indkey) AND NOT a.attnotnull
-                                             AND NOT x.indisprimary))
+                          AND x.indpred IS NULL AND NOT x.indisexclusion
+                          AND (x.indisprimary OR x.indnkeyatts = (
+                               SELECT pg_catalog.count(DISTINCT a.attnum)
+                                 FROM pg_catalog.generate_series(0, x.indnkeyatts - 1) AS k(place)
+                                 JOIN pg_catalog.pg_attribute AS a ON a.attrelid = r.oid AND a.attnum = x.indkey[k.place]
+                                 JOIN pg_catalog.pg_opclass AS o ON o.oid = x.indclass[k.place]
+                                WHERE a.attnotnull AND o.opcdefault AND a.attcollation = x.indcollation[k.place])))
      UNION
     SELECT 'second_unique', r.name FROM relations AS r
      WHERE (SELECT pg_catalog.count(*) FROM pg_catalog.pg_index AS x
