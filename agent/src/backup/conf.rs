@@ -266,7 +266,7 @@ pub fn passphrase(settings: &Settings) -> Option<Zeroizing<String>> {
 }
 
 fn add_encryption(lines: &mut Lines, backup: &BackupSettings) -> Result<(), BackupConfError> {
-    const WHAT: &str = "pass phrase of the repository";
+    const WHAT: &str = "passphrase of the repository";
     match read_secret(WHAT, &backup.cipher_files)? {
         Some(phrase) => {
             lines.add("repo1-cipher-type", "aes-256-cbc");
@@ -398,7 +398,7 @@ mod tests {
         assert!(!error(&s3).contains("lines\""), "{}", error(&s3));
         let cipher =
             settings("repository = \"posix\"\npath = \"/r\"\ncipher_file = \"/no/such/file\"\n");
-        assert!(error(&cipher).contains("pass phrase"), "{}", error(&cipher));
+        assert!(error(&cipher).contains("passphrase"), "{}", error(&cipher));
     }
 
     #[test]

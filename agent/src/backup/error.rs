@@ -57,7 +57,7 @@ pub enum BackupError {
 }
 
 impl BackupError {
-    /// After a wrong pass phrase pgBackRest quotes the noise that it has decrypted. That is cut off.
+    /// After a wrong passphrase pgBackRest quotes the noise that it has decrypted. That is cut off.
     pub(super) fn refused(command: String, code: i32, mut text: String) -> BackupError {
         let cause = Cause::of(code, &text);
         let noise = text
@@ -104,7 +104,7 @@ pub enum Cause {
     Unwritable,
     /// The configuration is wrong.
     Configuration,
-    /// The repository is encrypted with another pass phrase, or not at all.
+    /// The repository is encrypted with another passphrase, or not at all.
     Cipher,
     /// An expected file is missing from the repository.
     Missing,

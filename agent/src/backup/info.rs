@@ -186,7 +186,7 @@ fn wall_from_seconds(seconds: i64) -> Wall {
 
 /// Reads the answer of `info`. Stanzas that aren't ours are left out.
 pub fn parse_info(text: &str) -> Result<Vec<StanzaContents>, BackupError> {
-    // An error quotes what a wrong pass phrase has decrypted, and doesn't escape it.
+    // An error quotes what a wrong passphrase has decrypted, and doesn't escape it.
     let text = text.replace(char::is_control, " ");
     let stanzas: Vec<WireStanza> = serde_json::from_str(&text).map_err(|e| invalid_output(&e))?;
     let mut repositories = stanzas.iter().flat_map(|stanza| &stanza.repo);

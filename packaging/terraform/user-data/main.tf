@@ -152,7 +152,7 @@ variable "backup_key" {
 }
 
 variable "backup_cipher" {
-  description = "The pass phrase that encrypts the repository. Keep a copy elsewhere: nothing can be restored without it."
+  description = "The passphrase that encrypts the repository. Keep a copy elsewhere: nothing can be restored without it."
   type        = string
   default     = null
   sensitive   = true
@@ -178,7 +178,7 @@ locals {
   expect_setting = var.bootstrap_expect == null ? "expect" : "bootstrap_expect"
   expect_values  = distinct(compact([var.bootstrap_expect, var.expect]))
 
-  # JSON's strings, numbers and lists are TOML's too. Naming the pass phrase's file makes the agent insist on encryption.
+  # JSON's strings, numbers and lists are TOML's too. Naming the passphrase's file makes the agent insist on encryption.
   backup_lines  = try([for key, value in var.backup : "${key} = ${jsonencode(value)}\n" if value != null], [])
   restore_lines = try([for key, value in var.restore : "${key} = ${jsonencode(value)}\n" if value != null], [])
   backup_sections = join("", concat(

@@ -188,7 +188,7 @@ variable "backup_key" {
 }
 
 variable "backup_cipher" {
-  description = "The pass phrase that encrypts the repository. Keep a copy elsewhere: nothing can be restored without it."
+  description = "The passphrase that encrypts the repository. Keep a copy elsewhere: nothing can be restored without it."
   type        = string
   default     = null
   sensitive   = true

@@ -423,7 +423,7 @@ fn write_causes(page: &mut Page, causes: &[Cause<'_>]) {
     page.heading("WARNINGS", "");
     for cause in causes {
         let (word, tint) = match cause.severity() {
-            Health::Ok => ("remark", Tint::Faint),
+            Health::Ok => ("notice", Tint::Faint),
             Health::Degraded => ("warning", Tint::Odd),
             Health::Critical => ("CRITICAL", Tint::Bad),
         };

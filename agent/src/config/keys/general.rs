@@ -474,7 +474,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         },
         Default::Integer(100),
         "100",
-        "A clock counts as synchronised while its error bound is at most this, in milliseconds. The bound is the \
+        "A clock counts as synchronized while its error bound is at most this, in milliseconds. The bound is the \
          sum of the offset, the root dispersion and half the root delay. NTP over the internet stays below 60.",
     ),
     define_key(

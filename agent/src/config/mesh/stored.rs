@@ -41,7 +41,7 @@ pub fn store_files(state_dir: &Path, mesh: &MeshConfig) -> Result<Vec<PathBuf>, 
     Ok(paths)
 }
 
-/// Makes a version the applied one, and removes the files of others. Pass phrases stay: only they open earlier repositories.
+/// Makes a version the applied one, and removes the files of others. Passphrases stay: only they open earlier repositories.
 pub fn store_applied(state_dir: &Path, mesh: &MeshConfig) -> Result<(), DurableError> {
     let directory = state_dir.join(DIRECTORY);
     let mut kept = store_files(state_dir, mesh)?;
