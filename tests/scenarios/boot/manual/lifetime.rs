@@ -131,9 +131,8 @@ impl<'a> Lifetime<'a> {
     fn found(yard: &'a mut Yard, has_one_writer: bool) -> Result<Lifetime<'a>> {
         let laptop = Laptop::new(yard)?;
         laptop.follow("openssl rand -base64 32 >backup-cipher")?;
-        let [render] = Section::of("backup", "One user-data for the mesh's whole life")?
-            .with("replace_after_s=300", "replace_after_s=10")?
-            .commands()?;
+        let render = super::restore_command("One user-data for the mesh's whole life")?
+            .replace("replace_after_s=300", "replace_after_s=10");
         let user_data = laptop.user_data(&render)?;
         (0..3).try_for_each(|_| yard.add_with(&user_data))?;
         yard.switch_on()?;
@@ -309,9 +308,7 @@ impl<'a> Lifetime<'a> {
 
     fn drill(&mut self) -> Result<()> {
         let (safe, moment) = self.await_backup()?;
-        let [render] = Section::of("backup", "A drill")?
-            .with("20m ago", &moment)?
-            .commands()?;
+        let render = super::drill_command(&moment)?;
         self.laptop.follow(&render)?;
         let user_data = self.laptop.read("drill-user-data")?;
         self.boot_spare(&user_data)?;

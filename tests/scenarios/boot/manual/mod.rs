@@ -135,6 +135,25 @@ fn play_backed_up(scenario: impl FnOnce(&mut Yard, &Laptop) -> Result<()>) -> Re
     })
 }
 
+/// The command of backup.md that writes the user-data, with the `--restore` options of one of its sections.
+fn restore_command(heading: &str) -> Result<String> {
+    let [block, _] = Section::of("backup", "Configure")?.commands()?;
+    let start = block.find("pgaa-agent").context("nothing is rendered")?;
+    let section = Section::of("backup", heading)?;
+    let options = section.options("--restore")?;
+    Ok(block[start..].replace(">user-data", &format!("{options} >user-data")))
+}
+
+/// The command that writes `drill-user-data` for this time.
+fn drill_command(moment: &str) -> Result<String> {
+    let section = Section::of("backup", "A drill")?;
+    let mesh = "--bootstrap-expect 3 --seeds 10.77.0.11,10.77.0.12,10.77.0.13";
+    Ok(restore_command("A drill")?
+        .replace(mesh, section.options("--bootstrap-expect")?)
+        .replace("20m ago", moment)
+        .replace(">user-data", ">drill-user-data"))
+}
+
 /// Waits for the mesh, and creates the table.
 fn open_shop(yard: &Yard, among: &[&Machine]) -> Result<()> {
     yard.await_mesh(MESH_MAX, among)?;

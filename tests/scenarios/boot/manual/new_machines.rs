@@ -11,8 +11,7 @@ use crate::yard::Yard;
 use anyhow::{Context, Result, ensure};
 
 fn restore_command() -> Result<String> {
-    let [render] = Section::of("backup", "On new machines")?.commands()?;
-    Ok(render)
+    super::restore_command("On new machines")
 }
 
 /// Destroys all three machines at once, and boots new ones.
@@ -202,9 +201,7 @@ fn a_drill_leaves_the_running_original_alone() -> Result<()> {
         order(yard, &[a, b, c], 1, "1a 1b 1c")?;
         let moment = await_restorable(yard, a)?;
         order(yard, &[a, b, c], 2, "1a 1b 1c 2a 2b 2c")?;
-        let [render] = Section::of("backup", "A drill")?
-            .with("20m ago", &moment)?
-            .commands()?;
+        let render = super::drill_command(&moment)?;
         laptop.follow(&render)?;
         yard.add_with(&laptop.read("drill-user-data")?)?;
         let [a, b, c, drill] = yard.each()?;

@@ -48,6 +48,14 @@ impl Section {
             .map_err(|blocks| anyhow::anyhow!("not {N} blocks: {blocks:#?}"))
     }
 
+    /// The options in its text that begin with this one.
+    pub fn options(&self, first: &str) -> Result<&str> {
+        let mut spans = self.0.split('`').skip(1).step_by(2);
+        spans
+            .find(|it| it.starts_with(first))
+            .with_context(|| format!("no {first} in {}", self.0))
+    }
+
     /// Its first block of commands that only some readers need.
     pub fn optional_commands(&self) -> Result<String> {
         self.blocks("sh").next().context("there is no such block")

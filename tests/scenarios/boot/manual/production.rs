@@ -61,6 +61,23 @@ fn await_installation(yard: &Yard, among: &[&Machine]) -> Result<()> {
     .map(drop)
 }
 
+fn practise_failover(yard: &Yard, all: [&Machine; 3], proxy: &Machine, write: &str) -> Result<()> {
+    let writer = || {
+        let answer = follow(proxy, &format!("export PGPASSWORD=\"{PASSWORD}\"\n{write}"))?;
+        (0..3)
+            .find(|number| answer.contains(&format!("10.77.0.1{}", number + 1)))
+            .with_context(|| format!("no node has written: {answer}"))
+    };
+    let home = writer()?;
+    all[home].cut_power()?;
+    yard.eventually(seconds(60), "another node writes", || {
+        ensure!(writer()? != home, "the old home has answered");
+        Ok(())
+    })?;
+    all[home].switch_on()?;
+    yard.await_mesh(MESH_MAX, &all).map(drop)
+}
+
 #[test]
 fn one_page_leads_from_empty_machines_to_a_drill() -> Result<()> {
     play_with(0, String::new(), |yard| {
@@ -71,6 +88,7 @@ fn one_page_leads_from_empty_machines_to_a_drill() -> Result<()> {
             wait,
             balancer,
             write,
+            write_again,
             prometheus,
             doctor,
             render_drill,
@@ -98,6 +116,7 @@ fn one_page_leads_from_empty_machines_to_a_drill() -> Result<()> {
             follow(proxy, &write).map(drop)
         })?;
         yard.await_answer(&[a, b, c], "table hello", "1")?;
+        practise_failover(yard, [a, b, c], proxy, &write_again)?;
         await_restorable(yard, a)?;
         await_no_problems(yard, &[a, b, c])?;
 
@@ -187,7 +206,7 @@ fn two_sites_write_through_a_partition_and_the_loss_of_one() -> Result<()> {
         let laptop = Laptop::new(yard)?;
         let (page, _server) = page_with_package(yard, &laptop)?;
         let page = page.with("replace_after_s=300", "replace_after_s=10")?;
-        let [.., render, balancers] = page.commands::<11>()?;
+        let [.., render, balancers] = page.commands::<12>()?;
         laptop.follow(&render)?;
         for site in ["fra", "ams", "par"] {
             yard.add_bare(&laptop.read(&format!("user-data-{site}"))?)?
