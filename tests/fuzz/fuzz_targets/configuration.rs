@@ -46,7 +46,10 @@ fuzz_target!(|content: &[u8]| {
             // What is shown is configuration again, and means the same.
             let file = file_with(show_effective(&loaded.merged, false).as_bytes());
             let again = load(&Sources::single(&file), &surroundings).expect("own words are read");
-            assert_eq!(again.settings, loaded.settings);
+            // It states the defaults too, and a stated "off" silences the warning about backups.
+            let mut expected = loaded.settings;
+            expected.backup.is_off_on_purpose = expected.backup.repository.is_none();
+            assert_eq!(again.settings, expected);
         }
         Err(error) => {
             assert!(!error.problems.is_empty(), "refused without a problem");
