@@ -140,6 +140,7 @@ impl Stream {
             pgrx::error!("pglogical has sent a transaction outside of its commit record");
         };
         self.is_sent = true;
+        self.keepalives.note_commit(commit.end, self.demand);
         IS_IN_TRANSACTION.set(true);
         let (mark, skipped) = self.ledger.mark(&commit, has_rows);
         Some(self.marked(begin, &mark, skipped.as_deref()))

@@ -36,6 +36,8 @@ pub struct Spool {
     closed: VecDeque<Segment>,
     last: Segment,
     file: File,
+    /// Its size, if known. Asking for it would make the kernel update the file's time with each write.
+    file_bytes: Option<u64>,
     chain: Chain,
     /// The end and the size of each transaction that has a file of its own.
     large: VecDeque<(u64, u64)>,
@@ -67,6 +69,7 @@ impl Spool {
             file: File::options()
                 .write(true)
                 .open(directory.segment_path(last.base))?,
+            file_bytes: None,
             directory,
             closed,
             last,
@@ -159,7 +162,7 @@ impl Spool {
             // Recovery reads only the last segment, so all others must be complete.
             self.directory.sync(&self.file);
             let base = self.appended;
-            self.file = self.directory.begin_segment(base)?;
+            (self.file, self.file_bytes) = (self.directory.begin_segment(base)?, None);
             self.closed.push_back(Segment { bytes, ..self.last });
             (self.last, self.chain) = (Segment { base, bytes: 0 }, Chain::new(base.end));
             self.is_dirty = false;
@@ -172,18 +175,22 @@ impl Spool {
     /// Afterwards no power cut loses a row that is [`Spool::stored`].
     pub fn sync(&mut self) {
         if self.is_dirty {
-            if self
-                .file
-                .metadata()
-                .is_ok_and(|it| it.len() == self.last.bytes)
-            {
-                // A failure only makes the next flush slower.
-                let _ = self
-                    .file
-                    .write_all_at(&vec![0; RESERVE_BYTES], self.last.bytes);
-            }
+            self.reserve_space();
             self.directory.sync(&self.file);
             self.is_dirty = !self.unwritten.is_empty();
+        }
+    }
+
+    fn reserve_space(&mut self) {
+        if self.file_bytes.is_some_and(|it| it > self.last.bytes) {
+            return;
+        }
+        self.file_bytes = self.file.metadata().map(|it| it.len()).ok();
+        if self.file_bytes == Some(self.last.bytes) {
+            // A failure only makes the next flush slower.
+            let _ = self
+                .file
+                .write_all_at(&vec![0; RESERVE_BYTES], self.last.bytes);
         }
     }
 
