@@ -53,6 +53,7 @@ pub extern "C-unwind" fn _PG_init() {
 fn install_hooks() {
     session::flow::install();
     mesh::flow::install();
+    mesh::heap::install();
     mesh::confirm::install();
     mesh::streams::install();
     mesh::prefetch::install();

@@ -8,6 +8,7 @@ pub mod confirm;
 pub mod flow;
 #[cfg(test)]
 mod fuzz;
+pub mod heap;
 pub mod json;
 pub mod mark;
 pub mod origin;

@@ -1,9 +1,16 @@
-//! The memory that this process may use: the machine's, or less in a container or a systemd unit.
+//! This process's memory.
 
 use std::path::Path;
 
+/// The memory that it may use: the machine's, or less in a container or a systemd unit.
 pub fn limit_bytes() -> Option<u64> {
     lowest_limit(|path| std::fs::read_to_string(path).ok())
+}
+
+/// Returns this process's free heap pages to the kernel. By itself, glibc returns only those at the top of the heap.
+pub fn trim_heap() {
+    // SAFETY: it touches no memory that is allocated.
+    unsafe { libc::malloc_trim(0) };
 }
 
 /// A container may see its own control group as the root, under whichever name.

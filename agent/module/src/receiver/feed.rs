@@ -127,6 +127,11 @@ impl Feed {
         !self.output.is_empty() || self.cursor.as_ref().is_some_and(|it| !it.is_at_end(spool))
     }
 
+    /// Is there output that the socket has not taken yet?
+    pub fn is_blocked(&self) -> bool {
+        !self.output.is_empty()
+    }
+
     /// Sends the next part of the spool. Only reading that can fail: [`Feed::requests`] notices a broken socket.
     pub fn send(&mut self, spool: &Spool) -> Result<()> {
         if let Some(cursor) = self

@@ -2,9 +2,9 @@
 
 use super::marks::STREAM;
 use super::{memory, messages, pace, running, sequences, streaming, truncate};
-use crate::mesh::mark;
 use crate::mesh::origins::Origin;
 use crate::mesh::record::Record;
+use crate::mesh::{heap, mark};
 use crate::pg;
 use crate::pg::reorder::ReorderBuffer;
 use pgrx::pg_guard;
@@ -127,6 +127,7 @@ extern "C-unwind" fn after_commit() {
     if let Some(commit) = STREAM.with_borrow_mut(|stream| stream.commit.take()) {
         running::follow_commit(&commit);
         STREAM.with_borrow_mut(|stream| stream.ledger.note_commit(&commit, stream.is_sent));
+        heap::trim_if_due();
     }
 }
 

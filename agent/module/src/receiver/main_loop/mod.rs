@@ -11,10 +11,10 @@ use super::parts::Parts;
 use super::unwritable_message;
 use super::upstream::Upstream;
 use crate::mesh::flow::now_us;
-use crate::mesh::progress;
 use crate::mesh::spool::{Cursor, Spool};
 use crate::mesh::streams::{self, Inline, Reception, Stream, StreamId};
 use crate::mesh::wire::{self, ConfirmationLevel};
+use crate::mesh::{heap, progress};
 use crate::pg::sockets::{self, READABLE, WRITABLE, Waiter};
 use crate::session::mesh_settings;
 use std::io::{self, ErrorKind};
@@ -185,6 +185,7 @@ impl Receiver {
     }
 
     fn tick(&mut self, now: u64) {
+        heap::trim_if_due();
         let has_garbage = self.spool.release(self.flushed).unwrap_or_else(|error| {
             pgrx::warning!("a file of the spool can't be removed: {error}");
             false
@@ -369,7 +370,7 @@ impl Receiver {
             let mut events = READABLE * u32::from(is_awaited);
             match self.feeds_at.saturating_sub(now_us()) {
                 _ if !feed.has_output(&self.spool) => {}
-                0 => events |= WRITABLE,
+                0 if feed.is_blocked() => events |= WRITABLE,
                 left_us => time_ms = time_ms.min(left_us.div_ceil(1000)),
             }
             interests.extend((events != 0).then_some((feed.socket.as_raw_fd(), events)));
