@@ -20,9 +20,9 @@ const IDLE_MAX: Duration = Duration::from_secs(15);
 /// Idle sessions that are kept for one purpose.
 const SPARE_MAX: usize = 4;
 
-/// Periodic tasks wake together, and most need a session for less time than this. A new session costs about as much time, and
-/// its process has at least 3 MB.
-const RETURN_WAIT: Duration = Duration::from_millis(20);
+/// Periodic tasks wake together, and even on a busy machine they are all done within this time. Another session would
+/// cost at least 3 MB for as long as they meet.
+const RETURN_WAIT: Duration = Duration::from_millis(100);
 
 /// Connects when it is first used.
 pub(in crate::postgres) struct Pool {
@@ -145,13 +145,18 @@ impl Pool {
         Ok(session)
     }
 
-    /// Closes sessions that were not used for a while.
+    /// Closes sessions that were not used for a while, and all but the last one of each purpose. Tasks that wake together
+    /// would keep any number of them in use.
     pub(in crate::postgres) fn close_idle(&self, now: Mono) {
         let mut idle = self.idle.lock();
         if now.since(idle.since) > IDLE_MAX {
             idle.since = now;
-            idle.sessions
-                .retain_mut(|(was_used, _)| std::mem::take(was_used));
+            let purposes: Vec<Purpose> = idle.sessions.iter().map(|it| it.1.purpose()).collect();
+            let mut later = purposes.iter();
+            idle.sessions.retain_mut(|(was_used, session)| {
+                let is_spare = later.next().is_some_and(|it| later.as_slice().contains(it));
+                std::mem::take(was_used) && (!is_spare || session.purpose() == Purpose::Lease)
+            });
         }
     }
 }
