@@ -240,7 +240,7 @@ pub enum CompareAnswer {
 pub enum RowCheckRequest {
     /// The state of these keys.
     States(Vec<Key>),
-    /// Reads the rows' states. A node that has all these rows may omit its latest deletes.
+    /// The same, with fewer deletes: see [`pgaa_core::rows::Rows::read_versions`].
     Versions(Vec<Key>),
     /// All keys that begin like these.
     Begins(Vec<Key>),

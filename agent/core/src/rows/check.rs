@@ -186,8 +186,8 @@ pub trait Rows: Sync {
         table: &str,
         keys: &[Key],
     ) -> impl Future<Output = Result<(ReadTime, Vec<RowState>), ComparisonFailure>> + Send;
-    /// Like [`Rows::read_states`], but a node that has all these rows may omit its latest deletes. Reading those from
-    /// its WAL is expensive.
+    /// Like [`Rows::read_states`], but a node may omit its latest deletes if it has all these rows, or if those deletes
+    /// have raced with nothing. Reading them from its WAL is expensive.
     fn read_versions(
         &self,
         node: NodeId,

@@ -88,6 +88,8 @@ pub struct DeleteWatch {
     /// Deletes before this position may have raced with something.
     raced_until: Lsn,
     fence: Option<Fence>,
+    /// Did the last step leave no WAL that must be decoded?
+    is_calm: bool,
 }
 
 impl DeleteWatch {
@@ -121,11 +123,20 @@ impl DeleteWatch {
                 positions,
             }
         });
+        self.is_calm = !is_racing && read >= self.raced_until;
         match passed.and_then(|fence| fence.positions.get(&me).copied()) {
             _ if read < self.raced_until => WalStep::Decode,
             Some(cleared) if cleared > read => WalStep::Skip(cleared),
             Some(_) | None => WalStep::Retain,
         }
+    }
+
+    /// May an unread delete of the node `me` have raced with a change that it has applied? `anomalies` is its server's
+    /// current count.
+    #[must_use]
+    pub fn may_have_raced(&self, me: NodeId, anomalies: Option<u64>) -> bool {
+        let known = self.anomalies.as_ref().and_then(|all| all.get(&me));
+        !self.is_calm || known.is_none_or(|(known, _)| Some(*known) != anomalies)
     }
 }
 
@@ -140,7 +151,7 @@ mod tests {
     /// The other node has written up to `written`. All have passed `other` in its WAL, and `own` in this node's.
     fn mesh(anomalies: u64, written: u64, [own, other]: [u64; 2]) -> MeshProgress {
         MeshProgress {
-            anomalies: Some([(OTHER, (anomalies, 0))].into()),
+            anomalies: Some([(ME, (7, 0)), (OTHER, (anomalies, 0))].into()),
             written: [(OTHER, Lsn(written))].into(),
             applied: [(ME, Lsn(own + 1)), (OTHER, Lsn(other + 1))].into(),
         }
@@ -180,6 +191,17 @@ mod tests {
         for mesh in [mesh(1, 50, [200, 50]), uncounted] {
             assert_eq!(step(&mut pending(), 30, [100, 300], &mesh), WalStep::Decode);
         }
+    }
+
+    #[test]
+    fn unread_deletes_may_have_raced_as_soon_as_the_own_server_counts_an_anomaly() {
+        let mut watch = pending();
+        assert!(!watch.may_have_raced(ME, Some(7)));
+        assert!(watch.may_have_raced(ME, Some(8)));
+        assert!(watch.may_have_raced(ME, None));
+        step(&mut watch, 30, [300, 300], &mesh(1, 50, [200, 50]));
+        assert!(watch.may_have_raced(ME, Some(7)));
+        assert!(DeleteWatch::default().may_have_raced(ME, Some(7)));
     }
 
     #[test]

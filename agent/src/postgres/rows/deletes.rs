@@ -168,6 +168,15 @@ impl Rows {
             .is_some_and(|(reading, _)| *reading > fenced)
     }
 
+    /// See [`DeleteWatch::may_have_raced`].
+    pub(super) async fn may_have_raced(&self, me: NodeId) -> Result<bool, SqlError> {
+        let sql = sql!("anomalies");
+        let row = self.pool.pooled(Purpose::Queue).row(&sql, &[]).await?;
+        let anomalies = scalar::<Option<i64>>(sql.name, &row)?.map(i64::cast_unsigned);
+        let delete_counters = self.delete_counters.lock().await;
+        Ok(delete_counters.watch.may_have_raced(me, anomalies))
+    }
+
     /// Queues the rows that this node has deleted since it was last asked: with this node, the agent's time and the
     /// members' progress, only those that may have raced with something; without these everything that is on disk is
     /// read.

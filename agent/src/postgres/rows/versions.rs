@@ -60,7 +60,7 @@ async fn read_origins(
 impl Rows {
     /// Reads the state of these keys on this node, `me`, in their order. Also returns how many rows and tables were
     /// queued meanwhile for its own deletes. `senders` says whose changes come under which number of an origin. Unless
-    /// it `needs_deletes`, the WAL is read only if a row is missing.
+    /// it `needs_deletes`, the WAL is read only if a row is missing, and a delete may have raced with something.
     pub async fn row_versions(
         &self,
         me: NodeId,
@@ -85,7 +85,9 @@ impl Rows {
         drop(session);
         // Read these after the rows: a delete that isn't queued yet has followed this reading. Batches share one
         // reading for each fence: a later delete makes the two passes of a check differ.
-        let is_needless = !needs_deletes && keys.iter().all(|key| rows.contains_key(key));
+        // A needless reading queues new deletes, whose check would cause the next reading.
+        let is_needless = !needs_deletes
+            && (keys.iter().all(|key| rows.contains_key(key)) || !self.may_have_raced(me).await?);
         let named = if is_needless || keys.len() >= BATCH_MIN && self.has_read_since_fence().await {
             0
         } else {

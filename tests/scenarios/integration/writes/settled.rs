@@ -1,10 +1,12 @@
 //! The row check rests after what the streams settle by themselves, and only then.
 
 use super::{await_checked, play_with};
+use crate::seconds;
 use anyhow::{Result, ensure};
 use pgaa_harness::administrator::tool;
 use pgaa_harness::answers::{await_admin_answer, await_answer};
 use pgaa_harness::command::run;
+use pgaa_harness::load::{Load, Rate};
 use pgaa_harness::node::Node;
 use pgaa_harness::session::Session;
 
@@ -130,6 +132,43 @@ fn a_truncate_is_an_anomaly_only_beside_a_write_that_its_author_had_not_seen() -
             )?;
             await_answer(cluster, &all, "select sum(id) from job", "3")?;
             await_checked(cluster, &all)
+        },
+    )
+}
+
+#[test]
+fn the_check_that_a_migration_starts_ends_although_deletes_go_on() -> Result<()> {
+    let job = r"insert into job values (gen_random_uuid()) returning id \gset
+        update job set id = gen_random_uuid() where id = ':id' returning id \gset
+        delete from job where id = ':id';";
+    let queued = "select count(*) > 0 from pgaa.suspects";
+    play_with(
+        "create table job (id uuid primary key)",
+        |cluster, [a, b, _]| {
+            let mut load = Load::default();
+            for node in [a, b] {
+                load.repeat(node, ("job", job), Rate::PerSecond(30))?;
+            }
+            cluster.change_schema("alter table job add column note text")?;
+            let sessions = [Session::open_as_admin(a)?, Session::open_as_admin(b)?];
+            let is_checking = || -> Result<bool> {
+                let answers = sessions.iter().map(|it| it.text(queued));
+                Ok(answers.collect::<Result<String>>()?.contains('t'))
+            };
+            cluster.eventually(seconds(60), "deletes are checked", |_| {
+                ensure!(is_checking()?);
+                Ok(())
+            })?;
+            cluster.eventually(seconds(90), "the check rests", |_| {
+                (0..500).try_for_each(|_| {
+                    std::thread::sleep(seconds(1) / 50);
+                    ensure!(!is_checking()?, "deletes are still queued");
+                    Ok(())
+                })
+            })?;
+            let deletes = "select n_tup_del from pg_stat_user_tables where relname = 'job'";
+            let goes_on = format!("select ({deletes}) > {}", a.sql(deletes)?);
+            await_admin_answer(cluster, &[a], &goes_on, "t")
         },
     )
 }

@@ -36,7 +36,7 @@ pub async fn repair_batch(
     keys: Vec<Key>,
 ) -> Result<usize, ComparisonFailure> {
     let asked = BTreeMap::from([(table.to_owned(), keys)]);
-    let rounds = check_rows(&MemberRows::new(participants), &asked, true).await;
+    let rounds = check_rows(&MemberRows::for_differing_rows(participants), &asked, true).await;
     participants.node().rows.notify_queued();
     Ok(rounds?.values().map(|round| round.repaired.len()).sum())
 }
@@ -64,10 +64,13 @@ async fn explain_and_repair_keys(
         let asked: Vec<Key> = open.iter().cloned().collect();
         let asked = BTreeMap::from([(report.table.clone(), asked)]);
         let repairs = repair_mode == RepairMode::On;
-        let Some(round) = check_rows(&MemberRows::new(participants), &asked, repairs)
-            .await?
-            .remove(&report.table)
-        else {
+        let Some(round) = check_rows(
+            &MemberRows::for_differing_rows(participants),
+            &asked,
+            repairs,
+        )
+        .await?
+        .remove(&report.table) else {
             break;
         };
         open.retain(|key| !round.equal.contains(key));

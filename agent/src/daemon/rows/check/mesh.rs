@@ -14,16 +14,31 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 
 /// All members, by their agents.
-pub struct MemberRows<'a>(&'a Participants<'a>, Mutex<BTreeSet<String>>, TimedAttempt);
+pub struct MemberRows<'a> {
+    participants: &'a Participants<'a>,
+    /// The tables whose keys are known to be the same on all nodes.
+    agreed: Mutex<BTreeSet<String>>,
+    attempt: TimedAttempt,
+    first_reading: fn(Vec<Key>) -> RowCheckRequest,
+}
 
 impl<'a> MemberRows<'a> {
     /// Creates the state for one round, which compares the key of each table once.
     pub fn new(participants: &'a Participants<'a>) -> MemberRows<'a> {
-        MemberRows(
+        MemberRows {
             participants,
-            Mutex::default(),
-            TimedAttempt::start("repairing rows", ORDER_MAX),
-        )
+            agreed: Mutex::default(),
+            attempt: TimedAttempt::start("repairing rows", ORDER_MAX),
+            first_reading: RowCheckRequest::Versions,
+        }
+    }
+
+    /// The same for rows that are known to differ. Both readings have all deletes, so that one round decides.
+    pub fn for_differing_rows(participants: &'a Participants<'a>) -> MemberRows<'a> {
+        MemberRows {
+            first_reading: RowCheckRequest::States,
+            ..MemberRows::new(participants)
+        }
     }
 
     async fn read(
@@ -33,19 +48,24 @@ impl<'a> MemberRows<'a> {
         keys: &[Key],
         request: fn(Vec<Key>) -> RowCheckRequest,
     ) -> Result<(ReadTime, Vec<RowState>), ComparisonFailure> {
-        let answer = self.0.check(of, table, request(keys.to_vec())).await?;
+        let answer = self
+            .participants
+            .check(of, table, request(keys.to_vec()))
+            .await?;
         let CheckAnswer::States(at, mut states) = answer else {
-            return Err(self.0.unexpected_answer(of));
+            return Err(self.participants.unexpected_answer(of));
         };
         // A row whose author isn't asked now (it is being resynchronized, or is excluded) may have been
         // deleted there, so that author must not be treated as a removed member.
         for row in states.iter_mut().filter_map(|one| one.row.as_mut()) {
-            row.stamp = row.stamp.filter(|stamp| !self.0.is_absent(stamp.author));
+            row.stamp = row
+                .stamp
+                .filter(|stamp| !self.participants.is_absent(stamp.author));
         }
         if states.len() == keys.len() {
             Ok((at, states))
         } else {
-            Err(self.0.unexpected_answer(of))
+            Err(self.participants.unexpected_answer(of))
         }
     }
 
@@ -56,7 +76,7 @@ impl<'a> MemberRows<'a> {
             upto: any.cloned(),
         };
         let calls = self.nodes().into_iter().map(|of| {
-            self.0
+            self.participants
                 .compare(of, table, TableCompareRequest::Digest(empty.clone()))
         });
         if try_join_all(calls)
@@ -75,11 +95,11 @@ impl<'a> MemberRows<'a> {
 
 impl Rows for MemberRows<'_> {
     fn me(&self) -> NodeId {
-        self.0.me()
+        self.participants.me()
     }
 
     fn nodes(&self) -> Vec<NodeId> {
-        self.0.nodes()
+        self.participants.nodes()
     }
 
     async fn read_states(
@@ -97,11 +117,11 @@ impl Rows for MemberRows<'_> {
         table: &str,
         keys: &[Key],
     ) -> Result<(ReadTime, Vec<RowState>), ComparisonFailure> {
-        self.read(of, table, keys, RowCheckRequest::Versions).await
+        self.read(of, table, keys, self.first_reading).await
     }
 
     async fn fence(&self) -> Result<(), ComparisonFailure> {
-        self.0.fence().await
+        self.participants.fence().await
     }
 
     async fn fetch(
@@ -111,16 +131,16 @@ impl Rows for MemberRows<'_> {
         versions: &[(Key, u32)],
     ) -> Result<Vec<Option<Content>>, ComparisonFailure> {
         let answer = self
-            .0
+            .participants
             .check(of, table, RowCheckRequest::Values(versions.to_vec()))
             .await?;
         let CheckAnswer::Values(values) = answer else {
-            return Err(self.0.unexpected_answer(of));
+            return Err(self.participants.unexpected_answer(of));
         };
         if values.len() == versions.len() {
             Ok(values)
         } else {
-            Err(self.0.unexpected_answer(of))
+            Err(self.participants.unexpected_answer(of))
         }
     }
 
@@ -130,12 +150,12 @@ impl Rows for MemberRows<'_> {
         keys: &[Key],
         valid: Duration,
     ) -> Result<(), ComparisonFailure> {
-        if !self.1.lock().await.contains(table) {
+        if !self.agreed.lock().await.contains(table) {
             self.agree_on_key(table, keys.first()).await?;
-            self.1.lock().await.insert(table.to_owned());
+            self.agreed.lock().await.insert(table.to_owned());
         }
         let noted = self
-            .0
+            .participants
             .node()
             .postgres
             .rows
@@ -145,7 +165,7 @@ impl Rows for MemberRows<'_> {
     }
 
     fn patience(&self) -> Patience {
-        self.2.patience
+        self.attempt.patience
     }
 
     async fn claim(
@@ -155,7 +175,7 @@ impl Rows for MemberRows<'_> {
         claim: Claim,
     ) -> Result<bool, ComparisonFailure> {
         let format = self
-            .0
+            .participants
             .node()
             .cluster
             .with_roster(|roster| Some(roster.record(of)?.versions.schema));
@@ -163,7 +183,7 @@ impl Rows for MemberRows<'_> {
             return Ok(true);
         }
         Ok(matches!(
-            self.0
+            self.participants
                 .check(of, table, RowCheckRequest::Claim(self.me(), claim))
                 .await?,
             CheckAnswer::Claimed(true)
@@ -171,24 +191,30 @@ impl Rows for MemberRows<'_> {
     }
 
     fn damaged(&self) -> Vec<usize> {
-        self.0.damaged()
+        self.participants.damaged()
     }
 
     async fn note_doubtful_restore(&self, table: &str) -> Result<(), ComparisonFailure> {
-        let recorded = self.0.node().postgres.rows.record_restored(table).await;
+        let recorded = self
+            .participants
+            .node()
+            .postgres
+            .rows
+            .record_restored(table)
+            .await;
         recorded.map_err(|error| ComparisonFailure(error.to_string()))
     }
 
     fn chosen(&self) -> Option<usize> {
-        self.0.chosen()
+        self.participants.chosen()
     }
 
     fn take_congestion(&self) -> bool {
-        self.0.take_congestion()
+        self.participants.take_congestion()
     }
 
     fn is_partial(&self) -> bool {
-        !self.0.silent().is_empty()
+        !self.participants.silent().is_empty()
     }
 
     async fn repair(
@@ -198,21 +224,21 @@ impl Rows for MemberRows<'_> {
         repairs: &[Repair],
     ) -> Result<Vec<RepairOutcome>, ComparisonFailure> {
         let answer = self
-            .0
+            .participants
             .check(of, table, RowCheckRequest::Repair(repairs.to_vec()))
             .await?;
         let CheckAnswer::Repaired(done) = answer else {
-            return Err(self.0.unexpected_answer(of));
+            return Err(self.participants.unexpected_answer(of));
         };
         if done.contains(&RepairOutcome::Expired) {
-            self.2.note_expiry();
+            self.attempt.note_expiry();
         } else if done.contains(&RepairOutcome::Done) {
-            self.2.note_success();
+            self.attempt.note_success();
         }
         if done.len() == repairs.len() {
             Ok(done)
         } else {
-            Err(self.0.unexpected_answer(of))
+            Err(self.participants.unexpected_answer(of))
         }
     }
 }
