@@ -20,15 +20,17 @@ fn is_version_2() -> bool {
 }
 
 impl Limit {
-    /// All processes of the node share so much of one core.
+    /// All processes of the node share so much of one core, and get it on a busy machine too.
     pub fn processor(node: &Node, percent: u32) -> Result<Limit> {
         let limit = Limit::create(node, "cpu")?;
-        let file = if is_version_2() {
-            "cpu.max"
+        let (quota, weight, highest) = if is_version_2() {
+            ("cpu.max", "cpu.weight", "10000")
         } else {
-            "cpu.cfs_quota_us"
+            ("cpu.cfs_quota_us", "cpu.shares", "262144")
         };
-        fs::write(limit.group.join(file), (percent * 1000).to_string())?;
+        fs::write(limit.group.join(quota), (percent * 1000).to_string())?;
+        // With the default weight, the whole node would count as one process.
+        fs::write(limit.group.join(weight), highest)?;
         Ok(limit)
     }
 
