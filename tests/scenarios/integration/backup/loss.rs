@@ -90,8 +90,9 @@ fn the_timeout_holds_after_a_restart_and_both_ends_of_the_listed_window_are_rest
             )?)?)
         };
         cluster.eventually(seconds(30), "the repository has the window's end", |_| {
-            let mut files = std::fs::read_dir(shared(a).join("coverage"))?;
-            let stored = std::fs::read_to_string(files.next().context("no file")??.path())?;
+            let mut files = std::fs::read_dir(shared(a).join("coverage"))?.flatten();
+            let of_stanza = files.find(|it| it.file_name() != "heartbeat.json");
+            let stored = std::fs::read_to_string(of_stanza.context("no file")?.path())?;
             ensure!(
                 serde_json::from_str::<serde_json::Value>(&stored)?["until"].as_i64()
                     >= Some(written.0)

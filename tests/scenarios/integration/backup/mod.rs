@@ -33,8 +33,12 @@ pub(crate) fn shared(node: &Node) -> PathBuf {
 
 /// `[backup]` for a directory, with a hand-over that tests can wait for.
 pub(crate) fn posix(path: &Path) -> String {
+    posix_with_hand_over(path, 10)
+}
+
+fn posix_with_hand_over(path: &Path, after_s: u32) -> String {
     format!(
-        "[backup]\nrepository = \"posix\"\npath = {:?}\nfailover_after_s = 10\narchive_timeout_s = 5\n",
+        "[backup]\nrepository = \"posix\"\npath = {:?}\nfailover_after_s = {after_s}\narchive_timeout_s = 5\n",
         path.display().to_string()
     )
 }
@@ -116,7 +120,8 @@ fn one_node_keeps_the_backups_and_another_takes_over() -> Result<()> {
         let repository = shared(nodes[0]);
         server_directory(&repository, 0o750)?;
         for node in nodes {
-            let settings = posix(&repository);
+            // An owner also loses the backups if a returning node's changes take that long to arrive.
+            let settings = posix_with_hand_over(&repository, 40);
             node.amend_agent(&format!(
                 "[slots]\nreserve_percent = 2\n{settings}keep_full = 1\nverify_schedule = \"* * * * *\"\n"
             ))?;
@@ -167,7 +172,7 @@ fn first_backup<'a>(cluster: &Cluster, nodes: &[&'a Node]) -> Result<&'a Node> {
 fn taken_over<'a>(cluster: &Cluster, first: &Node, others: &[&'a Node]) -> Result<&'a Node> {
     first.kill9_agent()?;
     first.kill9_postmaster()?;
-    let took = cluster.eventually(seconds(90), "another node owns the backups", |_| {
+    let took = cluster.eventually(seconds(120), "another node owns the backups", |_| {
         let names = others.iter().map(|node| {
             let owners = report(node)?.owners;
             let owner = owners.first().context("nobody")?;
@@ -179,7 +184,10 @@ fn taken_over<'a>(cluster: &Cluster, first: &Node, others: &[&'a Node]) -> Resul
         ensure!(names.iter().all(|name| *name == names[0]), "{names:?}");
         Ok(())
     })?;
-    ensure!(took > seconds(8), "the hand-over's time was not waited for");
+    ensure!(
+        took > seconds(38),
+        "the hand-over's time was not waited for"
+    );
     let name = report(others[0])?.owners[0].name.clone();
     let second = others.iter().find(|node| node.name() == name);
     let second = *second.context("an owner that isn't there")?;
