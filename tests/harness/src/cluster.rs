@@ -418,7 +418,8 @@ fn agent_binaries(directory: &Path) -> Result<Vec<PathBuf>> {
 }
 
 fn copied(built: &Path, copy: &Path) -> Result<PathBuf> {
-    fs::copy(built, copy)?;
+    // A program can't start while any process has it open for writing, and another thread's child would inherit our descriptor.
+    run(crate::command::clean("cp").arg(built).arg(copy))?;
     run(crate::command::clean(copy).arg("--version"))
         .with_context(|| format!("{} does not start", built.display()))?;
     Ok(copy.to_owned())

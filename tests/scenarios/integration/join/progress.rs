@@ -33,11 +33,16 @@ fn a_node_joins_beside_batch_jobs_and_migrations_go_on() -> Result<()> {
             }
             anyhow::Ok(batches)
         };
+        // `status` names a transaction only after a minute. Either member may be the source.
+        let forgotten = [Session::open(a)?, Session::open(b)?];
+        let in_forgotten = |sql| forgotten.iter().try_for_each(|it| it.query(sql).map(drop));
+        in_forgotten("begin; insert into batch default values")?;
         let migrate = || {
             cluster.eventually(JOIN_MAX, "c waits for a slot", |_| {
-                c.tells("join_problem", "waits for the transaction of pid")
+                c.tells("join_problem", "no slot can be created until it ends: pid")
             })?;
-            b.application_sql("alter table shared add note text default 'new'")
+            b.application_sql("alter table shared add note text default 'new'")?;
+            in_forgotten("commit")
         };
         let batches: u32 = thread::scope(|scope| {
             let jobs = [(a, 15), (a, 3), (b, 15), (b, 3)]
@@ -45,7 +50,7 @@ fn a_node_joins_beside_batch_jobs_and_migrations_go_on() -> Result<()> {
             let joined = cluster
                 .boot(&[c])
                 .and_then(|()| migrate())
-                .and_then(|_| super::ready(cluster, c));
+                .and_then(|()| super::ready(cluster, c));
             is_over.store(true, SeqCst);
             joined.and(
                 jobs.into_iter()
@@ -58,7 +63,7 @@ fn a_node_joins_beside_batch_jobs_and_migrations_go_on() -> Result<()> {
             cluster,
             &all,
             "select count(*), (select count(note) from shared) from batch",
-            &format!("{batches}|500"),
+            &format!("{}|500", batches + 2),
         )
     })
 }
