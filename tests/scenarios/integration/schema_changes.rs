@@ -10,6 +10,7 @@ use pgaa_harness::cluster::Cluster;
 use pgaa_harness::load::{Load, Rate};
 use pgaa_harness::node::Node;
 use pgaa_harness::scenario::play;
+use pgaa_harness::session::Session;
 use std::io::Write;
 use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -267,18 +268,19 @@ fn for_a_lock(cluster: &Cluster, [author, busy, _]: [&Node; 3]) -> Result<()> {
 
 /// A transaction has locked what a change from elsewhere needs, and wants to change the schema itself.
 fn who_waits_for_the_other_is_told(cluster: &Cluster, author: &Node, busy: &Node) -> Result<()> {
-    let both = "begin; select count(*) from work; select pg_sleep(2); create table own (id int primary key); commit";
-    thread::scope(|scope| {
-        let changing = scope.spawn(|| busy.application_sql(both));
-        thread::sleep(seconds(1));
-        author.application_sql("alter table work add second text")?;
-        let outcome = changing.join().expect("it does not panic");
-        let error = format!("{:#}", outcome.err().context("both changed the schema")?);
-        ensure!(error.contains("deadlock"), "{error}");
-        anyhow::Ok(())
-    })?;
+    let (read, change) = (
+        "begin; select count(*) from work",
+        "create table own (id int primary key); commit",
+    );
+    let session = Session::open(busy)?;
+    session.query(read)?;
+    author.application_sql("alter table work add second text")?;
+    let outcome = session.query(change);
+    let error = format!("{:#}", outcome.err().context("both changed the schema")?);
+    ensure!(error.contains("deadlock"), "{error}");
+    drop(session);
     cluster.await_schema(author)?;
-    busy.application_sql(both).map(drop)
+    busy.application_sql(&format!("{read}; {change}")).map(drop)
 }
 
 fn a_forgotten_transaction_is_ended(cluster: &Cluster, author: &Node, busy: &Node) -> Result<()> {
@@ -451,17 +453,14 @@ fn a_partition_is_split(cluster: &Cluster, author: &Node, other: &Node) -> Resul
          create table rest partition of sales default",
     )?;
     author.application_sql("insert into sales values (1, 'west')")?;
-    let late = "begin; insert into sales values (2, 'west'); select pg_sleep(1.5); commit";
-    thread::scope(|scope| {
-        let writing = scope.spawn(|| other.application_sql(late));
-        thread::sleep(seconds(1));
-        author.application_sql(
-            "begin; alter table sales detach partition rest;
-             create table west partition of sales for values in ('west');
-             insert into sales select * from rest; drop table rest; commit",
-        )?;
-        writing.join().expect("it does not panic")
-    })?;
+    let late = Session::open(other)?;
+    late.query("begin; insert into sales values (2, 'west')")?;
+    author.application_sql(
+        "begin; alter table sales detach partition rest;
+         create table west partition of sales for values in ('west');
+         insert into sales select * from rest; drop table rest; commit",
+    )?;
+    late.query("commit")?;
     cluster.await_schema(author)?;
     cluster.eventually(seconds(30), "the row is kept as an incident", |_| {
         let kept = other.sql(
@@ -492,15 +491,12 @@ fn late_rows_get_the_new_columns() -> Result<()> {
             "own bigint generated always as (twice(size)) stored",
         ];
         for (id, column) in (1..).zip(columns) {
-            let late = format!(
-                "begin; insert into work (id, size) values ({id}, {id}); select pg_sleep(1.5); commit"
-            );
-            thread::scope(|scope| {
-                let writing = scope.spawn(|| b.application_sql(&late));
-                thread::sleep(seconds(1));
-                a.application_sql(&format!("alter table work add {column}"))?;
-                writing.join().expect("it does not panic")
-            })?;
+            let late = Session::open(b)?;
+            late.query(&format!(
+                "begin; insert into work (id, size) values ({id}, {id})"
+            ))?;
+            a.application_sql(&format!("alter table work add {column}"))?;
+            late.query("commit")?;
             cluster.await_schema(a)?;
         }
         await_rows(cluster, &[a, b, c], "0 1 2 3 4")?;
