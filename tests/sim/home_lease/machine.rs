@@ -39,6 +39,8 @@ pub struct Machine {
     pub busy_until: Cell<u64>,
     /// Since when its server answers, but can neither flush nor send.
     pub hung_since: Cell<Option<u64>>,
+    /// Its server admits no new sessions, and a fence needs one.
+    pub is_closed: Cell<bool>,
     pub stored: Cell<Vote>,
     pub floor: Cell<Option<Floor>>,
     /// It never has a server.
@@ -298,6 +300,9 @@ impl HomeLeaseHost for Agent {
     /// While messages stall, probes also accuse healthy servers.
     fn sickness(&self, member: NodeId) -> Option<Sickness> {
         let world = &self.world;
+        if member == self.me() && world.machines[self.machine].is_closed.get() {
+            return Some(Sickness::Closed);
+        }
         let is_hung = world.machines[number(member)]
             .hung_since
             .get()
@@ -307,7 +312,7 @@ impl HomeLeaseHost for Agent {
     }
 
     fn readiness(&self) -> Readiness {
-        if self.is_witness(self.me()) {
+        if self.is_witness(self.me()) || self.world.machines[self.machine].is_closed.get() {
             Readiness::Unable
         } else {
             Readiness::Able
@@ -451,6 +456,10 @@ impl HomeLeaseHost for Agent {
 
     async fn fence(&self) -> Option<(Lsn, String)> {
         let me = self.machine;
+        if self.world.machines[me].is_closed.get() {
+            self.world.executor.sleep(5_000).await;
+            return None;
+        }
         while self.world.machines[me].hung_since.get().is_some() {
             self.world.executor.sleep(100).await;
         }

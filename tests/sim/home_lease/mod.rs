@@ -48,6 +48,7 @@ impl Story {
             spooled: RefCell::new(vec![0; count]),
             busy_until: Cell::default(),
             hung_since: Cell::default(),
+            is_closed: Cell::default(),
             stored: Cell::default(),
             rate: rng.random_range(990..=1010),
         };
@@ -177,7 +178,7 @@ impl Story {
         let (world, count) = (Rc::clone(&self.world), self.acknowledged.len());
         let (any, other) = (self.random(count), self.random(count));
         let victim = self.writer.filter(|_| self.random(2) == 0).unwrap_or(any);
-        let kind = self.random(16);
+        let kind = self.random(17);
         self.note(&format!("fault {kind} of {victim} and {other}"));
         let others = (0..count).filter(|it| *it != victim);
         match kind {
@@ -206,6 +207,7 @@ impl Story {
             11 => world.machines[victim]
                 .hung_since
                 .set(Some(world.executor.now_ms())),
+            12 => world.machines[victim].is_closed.set(true),
             _ => self.heal(),
         }
     }
@@ -217,6 +219,7 @@ impl Story {
         world.stalls.set(0.0);
         for (number, machine) in world.machines.iter().enumerate() {
             machine.hung_since.take();
+            machine.is_closed.take();
             if !machine.is_witness {
                 machine.server.borrow_mut().get_or_insert_default();
             }
@@ -341,6 +344,25 @@ fn a_home_that_answers_but_cannot_flush_is_replaced_if_the_others_are_a_majority
         story.heal();
         story.run(10_000)?;
         assert_eq!(story.writers(), writers);
+        world.executor.kill(|_| true);
+    }
+    Ok(())
+}
+
+/// Only its own agent knows. Of two nodes it stays the home, because its open sessions can still write.
+#[test]
+fn a_home_that_cannot_fence_gives_way_if_the_others_are_a_majority() -> Result<(), String> {
+    for mut story in (0..60).map(|seed| Story::new(seed, seed % 4 == 0)) {
+        story.run(10_000)?;
+        let (world, home) = (Rc::clone(&story.world), story.writer.ok_or("no home")?);
+        world.machines[home].is_closed.set(true);
+        story.run(25_000)?;
+        let writers = story.writers();
+        assert!(
+            writers.len() == 1 && (writers == [home]) == (world.machines.len() == 2),
+            "{:?}",
+            story.trace
+        );
         world.executor.kill(|_| true);
     }
     Ok(())

@@ -3,7 +3,7 @@
 use super::{NOTE, NOTES, play_on};
 use crate::home::{HOME_MODE, await_home};
 use crate::keyless::await_ok;
-use crate::{ASSEMBLY_MAX, RECOVERY_MAX};
+use crate::{ASSEMBLY_MAX, RECOVERY_MAX, seconds};
 use anyhow::{Context, Result, ensure};
 use pgaa_core::finding::Health;
 use pgaa_harness::answers::await_answer;
@@ -67,6 +67,8 @@ fn a_home_that_admits_nobody_is_critical_and_gives_way() -> Result<()> {
             home.application_sql(&format!("insert into note values ({id})"))
                 .map(|_| home)
         };
+        // By then the agent has closed its idle sessions, and can't open one for the hand-over.
+        std::thread::sleep(seconds(35));
         signal("-STOP")?;
         let closed = await_successor(hung, 1)?;
         signal("-CONT")?;

@@ -20,6 +20,7 @@ const STALL_MAX: Duration = Duration::from_secs(3);
 const SKEW_MAX: Duration = Duration::from_secs(3);
 
 /// The answers of the voters that can be reached, this node's among them.
+#[derive(Clone)]
 pub(super) struct Answers {
     pub(super) of: BTreeMap<NodeId, HomeResponse>,
     pub(super) other_mode: Option<NodeId>,
@@ -77,6 +78,17 @@ impl Answers {
             None if is_majority(count, self.voters.len()) => Ok(()),
             None => Err(Obstacle::NoMajority),
         }
+    }
+
+    /// Would an election succeed if `home` contributed nothing to it?
+    pub(super) fn can_elect_without(&self, home: NodeId) -> bool {
+        let mut others = self.clone();
+        others.of.remove(&home);
+        others
+            .require_majority(|answer| answer.positions.is_some())
+            .is_ok()
+            && !others.floor().is_some_and(|floor| floor.is_alone())
+            && !others.candidates().is_empty()
     }
 
     pub(super) fn highest_term(&self) -> u64 {

@@ -107,14 +107,8 @@ async fn depose_if_sick(host: &impl HomeLeaseHost, vote: Vote) {
     let Some(home) = vote.home.filter(is_sick) else {
         return;
     };
-    let mut polled = Answers::gather_answers(host, HomeRequest::Poll).await;
-    polled.of.remove(&home);
-    if polled
-        .require_majority(|answer| answer.positions.is_some())
-        .is_ok()
-        && !polled.floor().is_some_and(|floor| floor.is_alone())
-        && !polled.candidates().is_empty()
-    {
+    let polled = Answers::gather_answers(host, HomeRequest::Poll).await;
+    if polled.can_elect_without(home) {
         host.voter(|voter| {
             if voter.vote() == vote {
                 voter.deposes_until = host.now().plus(host.pace().length * 2);
@@ -284,10 +278,16 @@ async fn hand_over(
     if let Some(author) = polled.lost_author(to) {
         return Err(Obstacle::Behind { node: to, author });
     }
-    // Writes go on while it applies its backlog.
-    let (written, _) = host.fence().await.ok_or(Obstacle::Unable(host.me()))?;
-    let theirs = || positions_of(host, to);
-    catch_up(host, to, &[(host.me(), written)].into(), theirs).await?;
+    match host.fence().await {
+        // Writes go on while it applies its backlog.
+        Some((written, _)) => {
+            let theirs = || positions_of(host, to);
+            catch_up(host, to, &[(host.me(), written)].into(), theirs).await?;
+        }
+        // A fence may need a new session, for example. The successor then proceeds as after a crash.
+        None if host.sickness(host.me()).is_some() && polled.can_elect_without(host.me()) => {}
+        None => return Err(Obstacle::Unable(host.me())),
+    }
     memory.named = Some(to);
     host.describe(memory.named).await;
     close_term(host, term)
