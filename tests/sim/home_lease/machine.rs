@@ -229,6 +229,13 @@ impl Agent {
     }
 
     async fn local(&self, change: impl FnOnce(&mut Lease, u64) + 'static) -> Option<ServerLease> {
+        if self.is_witness(self.me()) {
+            return Some(ServerLease {
+                term: 0,
+                phase: Phase::Closed,
+                has_majority: false,
+            });
+        }
         let query = |server: &mut Server, _: &mut Vec<u64>, now| {
             change(&mut server.lease, now);
             ServerLease {
@@ -429,6 +436,9 @@ impl HomeLeaseHost for Agent {
     }
 
     async fn positions(&self) -> Option<Positions> {
+        if self.is_witness(self.me()) {
+            return Some(Positions::new());
+        }
         let me = self.machine;
         let query = move |_: &mut Server, applied: &mut Vec<u64>, _| {
             let others = applied
@@ -443,6 +453,9 @@ impl HomeLeaseHost for Agent {
     }
 
     async fn spooled(&self) -> Option<Positions> {
+        if self.is_witness(self.me()) {
+            return Some(Positions::new());
+        }
         let (me, world) = (self.machine, Rc::clone(&self.world));
         let query = move |_: &mut Server, _: &mut Vec<u64>, _| {
             let spooled = world.machines[me].spooled.borrow();
@@ -455,6 +468,9 @@ impl HomeLeaseHost for Agent {
     }
 
     async fn fence(&self) -> Option<(Lsn, String)> {
+        if self.is_witness(self.me()) {
+            return Some((Lsn(0), String::new()));
+        }
         let me = self.machine;
         if self.world.machines[me].is_closed.get() {
             self.world.executor.sleep(5_000).await;

@@ -352,7 +352,7 @@ fn a_home_that_answers_but_cannot_flush_is_replaced_if_the_others_are_a_majority
 /// Only its own agent knows. Of two nodes it stays the home, because its open sessions can still write.
 #[test]
 fn a_home_that_cannot_fence_gives_way_if_the_others_are_a_majority() -> Result<(), String> {
-    for mut story in (0..60).map(|seed| Story::new(seed, false)) {
+    for mut story in (0..60).map(|seed| Story::new(seed, seed % 4 == 0)) {
         story.run(10_000)?;
         let (world, home) = (Rc::clone(&story.world), story.writer.ok_or("no home")?);
         world.machines[home].is_closed.set(true);
