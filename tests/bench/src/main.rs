@@ -34,7 +34,7 @@ mod twin;
 mod verify;
 mod waits;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use pgaa_agent::clock::Clocks;
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::node::Node;
@@ -110,12 +110,22 @@ fn measure() -> Result<()> {
         bail!("{unknown:?} is none of join, {}", names.join(", "));
     }
     be_alone()?;
-    PARTS
-        .iter()
-        .filter(|(name, _)| {
-            asked.is_empty() && !ON_REQUEST.contains(name) || asked.iter().any(|part| part == name)
-        })
-        .try_for_each(|(_, measure)| measure())
+    let is_chosen = |name: &str| {
+        asked.is_empty() && !ON_REQUEST.contains(&name) || asked.iter().any(|part| part == name)
+    };
+    let mut failed = Vec::new();
+    for (name, measure) in PARTS.into_iter().filter(|(name, _)| is_chosen(name)) {
+        println!("== {name}");
+        match seconds_of(measure) {
+            Ok(seconds) => println!("{name} took {seconds:.0} s"),
+            Err(error) => {
+                eprintln!("{error:#}");
+                failed.push(name);
+            }
+        }
+    }
+    ensure!(failed.is_empty(), "these failed: {}", failed.join(", "));
+    Ok(())
 }
 
 fn in_mesh(measure: fn(&Cluster) -> Result<()>) -> Result<()> {
