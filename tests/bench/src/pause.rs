@@ -64,11 +64,10 @@ pub fn measure() -> Result<()> {
     cluster.eventually(NEVER, "two nodes are a mesh", |c| {
         c.assembled_among(&[a, b])
     })?;
-    for node in [a, b] {
-        for statements in [BULK, PULSE, HARNESS] {
-            node.sql(statements)?;
-        }
+    for statements in [BULK, PULSE, HARNESS] {
+        a.sql(statements)?;
     }
+    cluster.await_schema_on(a, &[a, b])?;
     let tables = ["public.bulk", "public.pulse"];
     cluster.eventually(NEVER, "the tables are replicated", |_| {
         for node in [a, b] {

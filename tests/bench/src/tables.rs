@@ -1,5 +1,5 @@
 //! A schema of many tables, each with a sequence and one row: the mesh at rest, a migration, `verify`, and a join.
-//! `TABLES` asks for fewer than 10,000.
+//! `TABLES` sets their number.
 
 use crate::processes::report_rest;
 use crate::{NEVER, number_or, report, seconds_of};
@@ -15,6 +15,9 @@ use pgaa_harness::session::Session;
 use std::ops::Range;
 use std::thread::sleep;
 use std::time::Duration;
+
+/// Creating 10,000 on three nodes takes more than ten minutes.
+const TABLES: u32 = 3_000;
 
 /// Tables in one transaction, which holds a lock on each.
 const BATCH: u32 = 100;
@@ -32,7 +35,7 @@ const MIGRATION: &str =
 
 /// Measures and reports, with a tenth of the tables and with all.
 pub fn measure() -> Result<()> {
-    let most = number_or("TABLES", 10_000)?;
+    let most = number_or("TABLES", TABLES)?;
     play_unstarted(4, |cluster| {
         let all @ [a, b, c, joiner] = cluster.each()?;
         let members = [a, b, c];
@@ -73,7 +76,7 @@ pub fn measure() -> Result<()> {
 
 /// Only the join, to one member. Creating the tables on three takes much longer.
 pub fn measure_join() -> Result<()> {
-    let count = number_or("TABLES", 10_000)?;
+    let count = number_or("TABLES", TABLES)?;
     play_unstarted(2, |cluster| {
         let all @ [member, joiner] = cluster.each()?;
         for node in all {
@@ -158,7 +161,7 @@ pub fn await_join(member: &Node, joiner: &Node) -> Result<(Duration, Duration)> 
 /// The control restores the same tables into a database without pgaa's objects, on the first member's server.
 fn compare_join(cluster: &Cluster, members: &[&Node], joiner: &Node) -> Result<()> {
     let source = members[0];
-    source.sql("vacuum analyze")?;
+    source.sql_patiently("vacuum analyze")?;
     let booted = seconds_of(|| cluster.boot(&[joiner]))?;
     let (joined, longest) = await_join(source, joiner)?;
     let ours = booted + joined.as_secs_f64();
