@@ -2,6 +2,7 @@
 //! against pg_dump | pg_restore; an empty node's way from its admission to ready; and what streams
 //! without an order between them leave unequal until the row check repairs it.
 
+use crate::large_join::await_ready;
 use crate::{NEVER, cpu, median, report, script};
 use anyhow::{Context, Result, ensure};
 use pgaa_agent::clock::Clocks;
@@ -130,7 +131,7 @@ pub fn between(node: &Node, first: &str, then: &str) -> Result<f64> {
 /// From the lease to the end of the copy, indexes and statistics included.
 fn by_join(cluster: &Cluster, joiner: &Node) -> Result<f64> {
     cluster.boot(&[joiner])?;
-    ready(cluster, joiner)?;
+    await_ready(cluster, joiner)?;
     between(joiner, "joining: copying", "joining: catching_up")
 }
 
