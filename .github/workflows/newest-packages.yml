@@ -1,7 +1,7 @@
 # The server module changes internals of PostgreSQL and pglogical, so an update of their packages can break it
 # without any commit of ours. This runs `make test check` with the packages that Debian has today,
 # `make test-16` with conda-forge's newest PostgreSQL 16, and `make test-18` with Debian testing. `make assert-test`
-# builds the newest source with assertions.
+# builds the newest source with assertions, and `make upgrade-test` moves a mesh to the PostgreSQL of Debian 13.
 name: Newest packages
 
 on:
@@ -26,6 +26,7 @@ jobs:
           - { release: bookworm, target: test-16 }
           - { release: bookworm, target: test-18 }
           - { release: bookworm, target: assert-test }
+          - { release: bookworm, target: upgrade-test }
     container:
       image: debian:${{ matrix.release }}
       # Network namespaces and mounts.
