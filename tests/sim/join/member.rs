@@ -58,7 +58,7 @@ impl World {
         let begins = matches!(ask.kind, LeaseKind::Acquire | LeaseKind::AcquireForResync);
         let is_changing_schema = self.is_changing_schema(call.to);
         let lease = &mut self.nodes[call.to].agent.lease;
-        if let Some(next) = lease.contested(from, now) {
+        if let Some(next) = lease.contested(me.1, from, ask.kind, now) {
             *lease = next;
         }
         let mut verdict = lease.decide(me, (from, heard), ask, now);

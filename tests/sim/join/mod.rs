@@ -46,8 +46,8 @@ const KEPT: &[u64] = &[68, 146, 151, 182, 203, 331, 732, 5424];
 const KEPT_ANEW: &[u64] = &[106, 170, 191, 217, 4618];
 
 /// The same, of members that go: 3 and 11, a member that left waited for a node that wanted to join,
-/// and that node for its lease; 108, like 68 above.
-const KEPT_PARTING: &[u64] = &[3, 11, 108];
+/// and that node for its lease; 108, like 68 above; 502, 714 and 919, the same wait for an interrupted join's slot.
+const KEPT_PARTING: &[u64] = &[3, 11, 108, 502, 714, 919];
 
 /// The same, of joins while a member is down: 33, a backlog that shrinks slowly; 96, the member returns with the lease of an interrupted copy.
 const KEPT_ABSENCE: &[u64] = &[33, 96];

@@ -106,11 +106,19 @@ impl Lease {
         self.holder.filter(|_| !self.allows_schema)
     }
 
-    /// The lease without its grace, if that keeps the joiner `from` waiting.
+    /// The lease without its grace, if that keeps the joiner `from` waiting. That can be its own holder: a member that is
+    /// leaving grants no new lease, and can't leave while it keeps the joiner's slot.
     #[must_use]
-    pub fn contested(&self, from: NodeId, now: Wall) -> Option<Lease> {
-        let is_contested =
-            self.allows_schema && self.holder != Some(from) && self.in_force(now).is_none();
+    pub fn contested(
+        &self,
+        stage: Stage,
+        from: NodeId,
+        kind: LeaseKind,
+        now: Wall,
+    ) -> Option<Lease> {
+        let is_acquiring = matches!(kind, LeaseKind::Acquire | LeaseKind::AcquireForResync);
+        let is_blocked = self.holder != Some(from) || is_acquiring && stage == Stage::Leaving;
+        let is_contested = self.allows_schema && is_blocked && self.in_force(now).is_none();
         is_contested.then(|| Lease {
             expires: Wall(i64::MIN),
             ..self.clone()
@@ -353,11 +361,32 @@ mod tests {
         assert_eq!(thawed.expired_joiner(Wall(later.0 + 300_000)), Some(id(1)));
         assert_eq!(
             thawed
-                .contested(id(2), later)
+                .contested(Stage::Ready, id(2), LeaseKind::Acquire, later)
                 .unwrap()
                 .expired_joiner(later),
             Some(id(1))
         );
+    }
+
+    #[test]
+    fn a_leaving_member_ends_the_grace_of_a_joiner_that_it_refuses() {
+        let copying = Lease {
+            allows_schema: true,
+            ..Lease::default().after_grant(id(1), &ask(1, LeaseKind::Acquire, 0), NOW)
+        };
+        let later = Wall(NOW.0 + 15_000);
+        let expired = |stage, kind, now| {
+            copying
+                .contested(stage, id(1), kind, now)?
+                .expired_joiner(now)
+        };
+        assert_eq!(
+            expired(Stage::Leaving, LeaseKind::Acquire, later),
+            Some(id(1))
+        );
+        assert_eq!(expired(Stage::Leaving, LeaseKind::Acquire, NOW), None);
+        assert_eq!(expired(Stage::Leaving, LeaseKind::Renew, later), None);
+        assert_eq!(expired(Stage::Ready, LeaseKind::Acquire, later), None);
     }
 
     #[test]

@@ -62,12 +62,12 @@ pub async fn answer_request(
         .ok_or_else(|| Refusal::new("not_a_member", "this node is in no cluster yet"))?;
     let mut lease = node.join_lease.lock().await;
     let now = node.clocks.wall();
-    if let Some(next) = lease.contested(from, now) {
+    let me = (node.id(), stage_as_source(node, &roster));
+    if let Some(next) = lease.contested(me.1, from, request.kind, now) {
         node.join_lease
             .store(&mut lease, next)
             .map_err(|error| to_refusal(&error))?;
     }
-    let me = (node.id(), stage_as_source(node, &roster));
     let heard = RequesterState::of(from, &roster);
     let mut verdict = lease.decide(me, (from, heard), &request, now);
     let begins = matches!(
