@@ -82,6 +82,7 @@ pub struct Oracle {
 
 struct Attempt {
     proposer: Proposer,
+    wish: Option<MemberChange>,
     target: Option<NodeId>,
     tries: u32,
     number: u64,
@@ -154,7 +155,8 @@ impl Machine {
 
     fn propose(&mut self, turn: Now<'_, '_>, wish: Option<MemberChange>, target: Option<NodeId>) {
         self.attempt = Some(Attempt {
-            proposer: Proposer::new(id(turn.machine), wish, false),
+            proposer: Proposer::new(id(turn.machine), wish.clone(), false),
+            wish,
             target,
             tries: 0,
             number: 0,
@@ -202,7 +204,11 @@ impl Machine {
         match step {
             ProposerStep::Settled => return,
             ProposerStep::Retry => turn.shared.outbid += 1,
-            ProposerStep::Missing(_) => attempt.until = Mono(turn.now.0 + ROUND_MS),
+            ProposerStep::Missing(_) => {
+                // The command has failed, and its repetition starts with a new proposer.
+                attempt.proposer = Proposer::new(me, attempt.wish.clone(), false);
+                attempt.until = Mono(turn.now.0 + ROUND_MS);
+            }
             ProposerStep::Compare(with) => {
                 for member in with {
                     let roster = self.disk.roster.clone();

@@ -372,7 +372,7 @@ fn agree(world: &mut World<Machine>) -> Result<(), String> {
 #[test]
 fn there_is_one_membership_whatever_happens() {
     let test = "there_is_one_membership_whatever_happens";
-    let tally = try_all(test, &[697, 1462], 4_000, play);
+    let tally = try_all(test, &[697, 1462, 2050], 4_000, play);
     if std::env::var_os("SEED").is_none() {
         for what in [
             "changes",
