@@ -23,6 +23,13 @@ const LOOK_MS: u64 = 500;
 /// action that fails now and then has worked.
 const SLACK_BYTES: u64 = 20 * ENTRY_BYTES;
 
+/// The budget of a connected subscriber applies once it has confirmed nothing for 30 s. The rest is for the
+/// observations before and after that.
+const STALLED_AFTER_MS: u64 = 35_000;
+
+/// Seeds with a budget that is spent before the subscriber counts as stalled.
+const KEPT: &[u64] = &[240, 257];
+
 /// How a peer ceases to take what others write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Ailment {
@@ -75,7 +82,7 @@ impl Case {
 
 #[test]
 fn no_peer_fills_a_disk() {
-    let tally = try_all("no_peer_fills_a_disk", &[], 300, play);
+    let tally = try_all("no_peer_fills_a_disk", KEPT, 300, play);
     if crate::seeds::expects_coverage() {
         for what in ["given up", "kept"] {
             assert!(tally.get(what).is_some_and(|n| *n > 0), "none {what}");
@@ -122,7 +129,9 @@ fn unfold(case: &Case, world: &mut World<Agent>) -> Result<(), String> {
         world.run(Mono(world.now.0 + LOOK_MS));
         unbroken(world)?;
         others_write(case, world, world.now.0 - begun);
-        within_budget(case, world)?;
+        if case.ailment != Ailment::Stuck || world.now.0 >= begun + STALLED_AFTER_MS {
+            within_budget(case, world)?;
+        }
     }
     world.shared.rough = false;
     world.run(Mono(world.now.0 + 10_000));
