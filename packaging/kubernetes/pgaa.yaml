@@ -7,7 +7,7 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: pgaa
-  labels: {"app.kubernetes.io/component":"database","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa","app.kubernetes.io/version":"0.5.0"}
+  labels: {"app.kubernetes.io/component":"database","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa","app.kubernetes.io/version":"0.6.0"}
 spec:
   maxUnavailable: 1
   selector:
@@ -17,7 +17,7 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: pgaa-proxy
-  labels: {"app.kubernetes.io/component":"proxy","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa-proxy","app.kubernetes.io/version":"0.5.0"}
+  labels: {"app.kubernetes.io/component":"proxy","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa-proxy","app.kubernetes.io/version":"0.6.0"}
 spec:
   maxUnavailable: 1
   selector:
@@ -27,7 +27,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: pgaa
-  labels: {"app.kubernetes.io/component":"database","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa","app.kubernetes.io/version":"0.5.0"}
+  labels: {"app.kubernetes.io/component":"database","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa","app.kubernetes.io/version":"0.6.0"}
 data:
   agent.toml: |
     [cluster]
@@ -50,7 +50,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: pgaa-proxy
-  labels: {"app.kubernetes.io/component":"proxy","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa-proxy","app.kubernetes.io/version":"0.5.0"}
+  labels: {"app.kubernetes.io/component":"proxy","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa-proxy","app.kubernetes.io/version":"0.6.0"}
 data:
   haproxy.cfg: |
     global
@@ -132,7 +132,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: pgaa
-  labels: {"app.kubernetes.io/component":"database","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa","app.kubernetes.io/version":"0.5.0"}
+  labels: {"app.kubernetes.io/component":"database","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa","app.kubernetes.io/version":"0.6.0"}
 spec:
   type: ClusterIP
   selector: {app.kubernetes.io/name: pgaa-proxy}
@@ -145,7 +145,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: pgaa-any
-  labels: {"app.kubernetes.io/component":"database","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa","app.kubernetes.io/version":"0.5.0"}
+  labels: {"app.kubernetes.io/component":"database","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa","app.kubernetes.io/version":"0.6.0"}
 spec:
   selector: {app.kubernetes.io/name: pgaa}
   ports:
@@ -156,7 +156,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: pgaa-nodes
-  labels: {"app.kubernetes.io/component":"database","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa","app.kubernetes.io/version":"0.5.0"}
+  labels: {"app.kubernetes.io/component":"database","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa","app.kubernetes.io/version":"0.6.0"}
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -169,7 +169,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: pgaa-node-0
-  labels: {"app.kubernetes.io/component":"database","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa","app.kubernetes.io/version":"0.5.0"}
+  labels: {"app.kubernetes.io/component":"database","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa","app.kubernetes.io/version":"0.6.0"}
 spec:
   publishNotReadyAddresses: true
   selector: {statefulset.kubernetes.io/pod-name: pgaa-0}
@@ -184,7 +184,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: pgaa-node-1
-  labels: {"app.kubernetes.io/component":"database","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa","app.kubernetes.io/version":"0.5.0"}
+  labels: {"app.kubernetes.io/component":"database","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa","app.kubernetes.io/version":"0.6.0"}
 spec:
   publishNotReadyAddresses: true
   selector: {statefulset.kubernetes.io/pod-name: pgaa-1}
@@ -199,7 +199,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: pgaa-node-2
-  labels: {"app.kubernetes.io/component":"database","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa","app.kubernetes.io/version":"0.5.0"}
+  labels: {"app.kubernetes.io/component":"database","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa","app.kubernetes.io/version":"0.6.0"}
 spec:
   publishNotReadyAddresses: true
   selector: {statefulset.kubernetes.io/pod-name: pgaa-2}
@@ -214,7 +214,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: pgaa-node-3
-  labels: {"app.kubernetes.io/component":"database","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa","app.kubernetes.io/version":"0.5.0"}
+  labels: {"app.kubernetes.io/component":"database","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa","app.kubernetes.io/version":"0.6.0"}
 spec:
   publishNotReadyAddresses: true
   selector: {statefulset.kubernetes.io/pod-name: pgaa-3}
@@ -229,7 +229,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: pgaa-node-4
-  labels: {"app.kubernetes.io/component":"database","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa","app.kubernetes.io/version":"0.5.0"}
+  labels: {"app.kubernetes.io/component":"database","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa","app.kubernetes.io/version":"0.6.0"}
 spec:
   publishNotReadyAddresses: true
   selector: {statefulset.kubernetes.io/pod-name: pgaa-4}
@@ -244,14 +244,14 @@ apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: pgaa-proxy
-  labels: {"app.kubernetes.io/component":"proxy","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa-proxy","app.kubernetes.io/version":"0.5.0"}
+  labels: {"app.kubernetes.io/component":"proxy","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa-proxy","app.kubernetes.io/version":"0.6.0"}
 spec:
   replicas: 2
   selector:
     matchLabels: {app.kubernetes.io/name: pgaa-proxy}
   template:
     metadata:
-      labels: {"app.kubernetes.io/component":"proxy","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa-proxy","app.kubernetes.io/version":"0.5.0"}
+      labels: {"app.kubernetes.io/component":"proxy","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa-proxy","app.kubernetes.io/version":"0.6.0"}
       annotations:
         checksum/config: "350c8d3e63ab6d7053545a6407b3303f6838d378298488bf2a94f036df4b878c"
     spec:
@@ -269,7 +269,7 @@ spec:
             matchLabels: {app.kubernetes.io/name: pgaa-proxy}
       containers:
         - name: haproxy
-          image: ghcr.io/OWNER/pgaa-agent:0.5.0
+          image: ghcr.io/OWNER/pgaa-agent:0.6.0
           command: [haproxy, -W, -f, /etc/haproxy/haproxy.cfg]
           ports:
             - {name: postgresql, containerPort: 5432}
@@ -299,7 +299,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: pgaa
-  labels: {"app.kubernetes.io/component":"database","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa","app.kubernetes.io/version":"0.5.0"}
+  labels: {"app.kubernetes.io/component":"database","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa","app.kubernetes.io/version":"0.6.0"}
 spec:
   serviceName: pgaa-nodes
   replicas: 3
@@ -309,7 +309,7 @@ spec:
     matchLabels: {app.kubernetes.io/name: pgaa}
   template:
     metadata:
-      labels: {"app.kubernetes.io/component":"database","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa","app.kubernetes.io/version":"0.5.0"}
+      labels: {"app.kubernetes.io/component":"database","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa","app.kubernetes.io/version":"0.6.0"}
       annotations:
         checksum/config: "63c2844b3df0cef98f3b98a2505e53d4b945ef6d395a7894e5411d663a15dfe6"
         prometheus.io/scrape: "true"
@@ -330,7 +330,7 @@ spec:
       containers:
         # It runs PostgreSQL too.
         - name: agent
-          image: ghcr.io/OWNER/pgaa-agent:0.5.0
+          image: ghcr.io/OWNER/pgaa-agent:0.6.0
           command:
             - bash
             - -euc
