@@ -25,7 +25,11 @@ const TABLES: &str = "
     create table log (what text); insert into log values ('old'), ('twice'), ('twice'), ('contested');
     create table scratch (id int primary key, flag bool); insert into scratch values (1, true), (2, null);
     create table spare (id int); insert into spare values (1);
-    create table altered (id int primary key, amount int); insert into altered values (1, 1), (2, 2)";
+    create table altered (id int primary key, amount int); insert into altered values (1, 1), (2, 2);
+    create table stock (id int primary key, sold int not null, seen int not null); insert into stock values (1, 0, 0), (2, 0, 0);
+    comment on column stock.sold is '@merge(add)'; comment on column stock.seen is '@merge(add)';
+    create table paper (id int primary key, title text, body text); alter table paper alter body set storage external;
+    insert into paper values (1, 'old', repeat('o', 9000))";
 
 /// Each with the reason why it is withdrawn, if it is.
 const LATE: &[(&str, &str)] = &[
@@ -46,6 +50,8 @@ const LATE: &[(&str, &str)] = &[
     ),
     ("insert into note values (9); update log set what = 'lost' where what = 'contested'", "public.log is part of"),
     ("insert into note values (10); update altered set amount = 7 where id = 1", "public.altered (1)"),
+    ("update stock set sold = sold + 5", "public.stock (1)"),
+    ("update paper set body = repeat('l', 9000)", "public.paper (1)"),
     (
         "insert into parent values (4); insert into child values (4, 4); insert into note values (11, 'whole');
          delete from log where ctid = (select min(ctid) from log where what = 'twice'); insert into log values ('whole')",
@@ -59,6 +65,7 @@ const NEWER: &[&str] = &[
     "delete from parent where id = 1; insert into child values (2, 2)",
     "insert into person values (2, 'x'); insert into scratch values (3, false)",
     "update note set words = 'new' where id = 100; update log set what = 'won' where what = 'contested'",
+    "update stock set seen = seen + 1 where id = 1; update stock set sold = sold + 1 where id = 2; update paper set title = 'new'",
     "alter table altered alter amount type int8 using amount * 10",
 ];
 
@@ -72,13 +79,15 @@ const EXPECTED: &[(&str, &str)] = &[
     ("scratch", "(1,t) (2,) (3,f)"),
     ("spare", "(2)"),
     ("altered", "(1,10) (2,20)"),
+    ("stock", "(1,0,1) (2,1,0)"),
+    ("(select title, left(body, 1) from paper)", "(new,o)"),
 ];
 
 /// Makes the late commits, cuts their home off, and writes on the next one. Returns the former home and that one.
 fn fail_over<'a>(cluster: &Cluster, members: &[&'a Node]) -> Result<[&'a Node; 2]> {
     let old = await_home(cluster, members)?;
     old.application_sql(TABLES)?;
-    await_answer(cluster, members, "select count(*) from altered", "2")?;
+    await_answer(cluster, members, "select count(*) from paper", "1")?;
     let senders = old.sql("select pid from pg_stat_replication")?;
     let signal = |signal| {
         let send = |pid: &str| Ok(kill(Pid::from_raw(pid.parse()?), signal)?);

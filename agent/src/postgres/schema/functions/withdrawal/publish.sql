@@ -7,7 +7,13 @@ BEGIN
 END
 $function$;
 
--- A row with a key gets the version that it has here. A change without one is inverted, unless its commit has truncated the table later.
+CREATE OR REPLACE FUNCTION pgaa.is_merged_table(target oid) RETURNS boolean LANGUAGE plpgsql STABLE AS $function$
+BEGIN
+    RETURN EXISTS (SELECT FROM pgaa.merge_rule AS m WHERE m.relation = target::int8);
+END
+$function$;
+
+-- A row with a key gets the version that it has here, whose commit time follows the pair. A change without one is inverted, unless its commit has truncated the table later.
 CREATE OR REPLACE FUNCTION pgaa.undo_of(one pgaa.held_change) RETURNS jsonb LANGUAGE plpgsql AS $function$
 DECLARE
     old_key jsonb := pgaa.identity_of(one.old_row, one.target);
@@ -17,9 +23,11 @@ BEGIN
         RETURN NULL;
     ELSIF pgaa.key_index(one.target) IS NOT NULL THEN
         -- A node that lacks the row would miss a change that precedes this transaction, so such a row is locked.
-        RETURN (SELECT pg_catalog.jsonb_agg(pg_catalog.jsonb_build_array(
-                           k.key, (pgaa.find_row(one.target, k.key, k.key IS DISTINCT FROM new_key)).fields))
-                  FROM (VALUES (new_key), (nullif(old_key, new_key))) AS k(key) WHERE k.key IS NOT NULL);
+        -- So is a merged one: such a change would replace only some of its columns.
+        RETURN (SELECT pg_catalog.jsonb_agg(pg_catalog.jsonb_build_array(k.key, r.fields, extract(epoch FROM r.committed_at)))
+                  FROM (VALUES (new_key), (nullif(old_key, new_key))) AS k(key)
+                 CROSS JOIN LATERAL pgaa.find_row(one.target, k.key, k.key IS DISTINCT FROM new_key OR pgaa.is_merged_table(one.target)) AS r
+                 WHERE k.key IS NOT NULL);
     END IF;
     RETURN CASE WHEN NOT EXISTS (SELECT FROM pgaa.held_change AS h
                                   WHERE h.touched && ARRAY[pg_catalog.md5(one.relation)::uuid] AND h.incident = one.incident AND h.place > one.place)

@@ -23,7 +23,9 @@ BEGIN
 END
 $function$;
 
--- A row that a later home has written stays. So does one that the author has written in a later term.
+-- A row that a later home has written stays. So does one that the author has written in a later term. But an update doesn't send
+-- the columns of a merged table that it leaves alone, nor such a large value. So a row also gets the values that its version has on the
+-- publishing node.
 CREATE OR REPLACE FUNCTION pgaa.undo_change(one pgaa.held_change) RETURNS void LANGUAGE plpgsql AS $function$
 DECLARE
     next_term timestamptz := (SELECT t.began_at FROM pgaa.home_term AS t WHERE t.node = one.author AND t.term > one.term);
@@ -31,13 +33,18 @@ DECLARE
     met record;
     is_late boolean;
 BEGIN
-    FOR step IN SELECT nullif(p.pair -> 0, 'null') AS found, nullif(p.pair -> 1, 'null') AS put
+    FOR step IN SELECT nullif(p.pair -> 0, 'null') AS found, nullif(p.pair -> 1, 'null') AS put, (p.pair ->> 2)::numeric AS put_at
                   FROM pg_catalog.jsonb_array_elements(one.undo) AS p(pair) LOOP
         IF pgaa.key_index(one.target) IS NOT NULL THEN
             met := pgaa.find_row(one.target, step.found, true);
             is_late := met.origin = pgaa.origin_of(one.author) AND met.committed_at >= one.committed_at
                        AND met.committed_at < coalesce(next_term, 'infinity');
-            CONTINUE WHEN met.fields IS NOT NULL AND (is_late OR met.is_rewritten) IS NOT TRUE OR met.fields IS NOT DISTINCT FROM step.put;
+            CONTINUE WHEN met.fields IS NOT DISTINCT FROM step.put;
+            IF met.fields IS NOT NULL AND (is_late OR met.is_rewritten OR extract(epoch FROM met.committed_at) = step.put_at) IS NOT TRUE THEN
+                -- The publishing node lacked this version.
+                PERFORM pgaa.compare_whole(pgaa.name_of(one.target)) WHERE pgaa.is_merged_table(one.target);
+                CONTINUE;
+            END IF;
             IF is_late AND met.committed_at > one.committed_at THEN
                 INSERT INTO pgaa.displaced_commit (committed_at, relation, key)
                 VALUES (met.committed_at, one.relation, pgaa.key_in(step.found, one.target));
