@@ -6,6 +6,7 @@ pub use backup::{BackupSettings, Keep, Repository, RestoreSettings, Schedules};
 
 use pgaa_core::ids::Name;
 use pgaa_core::policy::Policy;
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -238,7 +239,8 @@ impl PathSettings {
 }
 
 /// `writes.mode`
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
 pub enum WriteMode {
     /// Applications write on every node.
     Any,
@@ -247,7 +249,7 @@ pub enum WriteMode {
 }
 
 /// `[writes]`
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WriteSettings {
     /// `writes.mode`
     pub mode: WriteMode,
@@ -266,5 +268,21 @@ impl WriteSettings {
     #[must_use]
     pub fn roles(&self) -> Option<&[String]> {
         (self.mode == WriteMode::Any).then_some(&self.home_roles)
+    }
+
+    /// Do these refuse every write that `other` refuses?
+    #[must_use]
+    pub fn covers(&self, other: &WriteSettings) -> bool {
+        self.roles().is_none_or(|own| {
+            other
+                .roles()
+                .is_some_and(|roles| roles.iter().all(|role| own.contains(role)))
+        })
+    }
+
+    /// Do both refuse the same writes?
+    #[must_use]
+    pub fn has_same_effect(&self, other: &WriteSettings) -> bool {
+        self.covers(other) && other.covers(self)
     }
 }

@@ -263,8 +263,8 @@ impl wire::mesh_server::Mesh for MeshService {
         request: Request<wire::HomeLeaseRequest>,
     ) -> Reply<wire::HomeLeaseReply> {
         let from = caller(&request)?;
-        let (question, mode) = convert::decode_home_request(request.get_ref())?;
-        let answer = self.host.home_lease(from, question, mode).await;
+        let (question, writes) = convert::decode_home_request(request.get_ref())?;
+        let answer = self.host.home_lease(from, question, writes).await;
         let answer = answer?;
         Ok(Response::new(convert::encode_home_answer(answer)))
     }

@@ -12,7 +12,6 @@ use super::types::{
     MembershipAnswer, MembershipRequest, ProcessClaim, Refusal, RowCheckRequest, SentKeys,
     TableCompareRequest,
 };
-use crate::config::WriteMode;
 use crate::trust::names::DER_BYTES_MAX;
 use crate::trust::verify::{ProvenBy, Unproven};
 use crate::trust::{Credentials, PeerName, TokenEntry, TokenId};
@@ -444,11 +443,14 @@ impl Peers {
         node: NodeId,
         address: SocketAddr,
         question: home_lease::HomeRequest,
-        mode: WriteMode,
+        caller: super::CallerWrites,
     ) -> Result<home_lease::HomeResponse, PeerError> {
-        let request = convert::encode_home_request(question, mode);
+        let request = convert::encode_home_request(question, caller);
         let call = async |mut stub: Stub| stub.home_lease(request).await;
-        let time_limit = if question == home_lease::HomeRequest::Fence {
+        let time_limit = if matches!(
+            question,
+            home_lease::HomeRequest::Fence | home_lease::HomeRequest::Release
+        ) {
             WORK_TIMEOUT
         } else {
             CALL_TIMEOUT

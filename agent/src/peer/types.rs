@@ -428,12 +428,12 @@ pub trait MeshHost: Send + Sync + 'static {
         request: lease::SchemaRequest,
     ) -> Result<lease::SchemaResponse, Refusal>;
 
-    /// A request in the election of the home, of a member with this `writes.mode`.
+    /// A request in the election of the home, of a member with these `[writes]`.
     async fn home_lease(
         &self,
         from: NodeId,
         request: home_lease::HomeRequest,
-        mode: WriteMode,
+        caller: CallerWrites,
     ) -> Result<home_lease::HomeResponse, Refusal>;
 
     /// Hands the lease of the home over to another member.
@@ -447,6 +447,17 @@ pub trait MeshHost: Send + Sync + 'static {
 
     /// `from` is alive and started its agent so often; answers with the same of this node.
     async fn ping(&self, from: NodeId, generation: u64) -> u64;
+}
+
+/// The `[writes]` of a member that asks about the home.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct CallerWrites {
+    /// `writes.mode`
+    pub mode: WriteMode,
+    /// A digest of the roles that write only on the home; 0 from an older agent.
+    pub roles: u64,
+    /// Has it seen no home since they changed?
+    pub is_changing: bool,
 }
 
 /// A question about the mesh's settings.

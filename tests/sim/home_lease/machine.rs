@@ -27,7 +27,19 @@ pub struct Server {
     answered: BTreeMap<u64, (u64, u64)>,
 }
 
+/// As `StoredWrites` in `agent/src/postgres/instance/writes.rs`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Writes {
+    #[default]
+    Home,
+    /// The setting is "any", but the server still refuses writes.
+    Releasing,
+    Any,
+}
+
 pub struct Machine {
+    pub writes: Cell<Writes>,
+    pub changed_in: Cell<Option<u64>>,
     pub agent: RefCell<Option<Rc<Process>>>,
     pub server: RefCell<Option<Server>>,
     /// How far it has the changes of each machine, and its own.
@@ -55,6 +67,8 @@ pub struct Process {
     voter: RefCell<Voter>,
     vote: watch::Sender<Vote>,
     woken: Notify,
+    /// Has its server closed the term of the former setting?
+    is_prepared: Cell<bool>,
 }
 
 pub struct World {
@@ -155,19 +169,29 @@ impl World {
 
     pub fn start_agent(self: &Rc<Self>, machine: usize) {
         let vote = self.machines[machine].stored.get();
+        let stored = &self.machines[machine];
+        let voter = Voter::restore(
+            vote,
+            stored.floor.get(),
+            id(machine),
+            Mono(self.clock(machine)),
+        )
+        .with_change(stored.changed_in.get());
         let process = Process {
-            voter: RefCell::new(Voter::restore(
-                vote,
-                self.machines[machine].floor.get(),
-                id(machine),
-                Mono(self.clock(machine)),
-            )),
+            voter: RefCell::new(voter),
             vote: watch::Sender::new(vote),
             woken: Notify::new(),
+            is_prepared: Cell::new(stored.writes.get() == Writes::Any || !voter.has_former_vote()),
         };
-        let mut votes = process.vote.subscribe();
-        *self.machines[machine].agent.borrow_mut() = Some(Rc::new(process));
+        *stored.agent.borrow_mut() = Some(Rc::new(process));
+        let host = self.host(machine).unwrap();
+        self.executor
+            .spawn(Some(machine), async move { host.apply_settings().await });
+    }
+
+    fn start_lease(self: &Rc<Self>, machine: usize) {
         let (host, world) = (self.host(machine).unwrap(), Rc::clone(self));
+        let mut votes = host.process.vote.subscribe();
         self.executor.spawn(Some(machine), async move {
             home_lease::maintain_lease(&host).await
         });
@@ -185,6 +209,19 @@ impl World {
                 }
             }
         });
+    }
+
+    /// Restarts the agent with the other mode.
+    pub fn change_mode(self: &Rc<Self>, machine: usize) {
+        self.stop_agent(machine, false);
+        let stored = &self.machines[machine];
+        stored.changed_in.set(Some(stored.stored.get().term));
+        stored.writes.set(match stored.writes.get() {
+            Writes::Home if stored.is_witness => Writes::Any,
+            Writes::Home => Writes::Releasing,
+            Writes::Releasing | Writes::Any => Writes::Home,
+        });
+        self.start_agent(machine);
     }
 
     /// With `gracefully` the agent makes its last grant, and is back after two leases.
@@ -211,6 +248,25 @@ pub struct Agent {
 }
 
 impl Agent {
+    /// As `daemon/failover/lease/change.rs`.
+    async fn apply_settings(&self) {
+        let (world, period) = (&self.world, self.pace().period);
+        while !self.process.is_prepared.get() && home_lease::close_own_term(self).await.is_none() {
+            self.sleep(period).await;
+        }
+        self.process.is_prepared.set(true);
+        let writes = &world.machines[self.machine].writes;
+        while writes.get() == Writes::Releasing {
+            match home_lease::catch_up_for_release(&world.host(self.machine).unwrap()).await {
+                Ok(_) => writes.set(Writes::Any),
+                Err(_) => self.sleep(period).await,
+            }
+        }
+        if writes.get() == Writes::Home {
+            world.start_lease(self.machine);
+        }
+    }
+
     /// As `daemon/failover/durability.rs`, which also takes a slow subscriber for a lost one.
     async fn keep_floor(&self) {
         let (mut keeper, world, me) = (FloorKeeper::default(), &self.world, self.machine);
@@ -330,6 +386,9 @@ impl HomeLeaseHost for Agent {
         let mut voter = self.process.voter.borrow_mut();
         let result = change(&mut voter);
         self.world.machines[self.machine].floor.set(voter.floor());
+        self.world.machines[self.machine]
+            .changed_in
+            .set(voter.changed_in());
         if self.world.machines[self.machine]
             .stored
             .replace(voter.vote())
@@ -360,13 +419,21 @@ impl HomeLeaseHost for Agent {
 
     async fn request(&self, member: NodeId, ask: HomeRequest) -> Reply {
         let (world, me, other) = (Rc::clone(&self.world), self.me(), number(member));
-        let answer =
-            async move { Some(home_lease::answer_request(&world.host(other)?, me, ask).await) };
+        let answer = async move {
+            let host = world.host(other)?;
+            let has_lease = world.machines[other].writes.get() == Writes::Home;
+            if has_lease == (ask == HomeRequest::Release) || !host.process.is_prepared.get() {
+                return Some(Reply::OtherMode);
+            }
+            Some(Reply::Answered(
+                home_lease::answer_request(&host, me, ask).await,
+            ))
+        };
         let answer = self
             .world
             .call((self.machine, other), Some(other), answer)
             .await;
-        answer.map_or(Reply::Silent, Reply::Answered)
+        answer.unwrap_or(Reply::Silent)
     }
 
     /// As `agent/module/src/session/home/calls.rs`.

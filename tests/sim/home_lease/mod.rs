@@ -1,6 +1,7 @@
 //! The lease of the home in virtual time: cuts in one direction, messages that take seconds, agents that die or freeze,
-//! servers that lose power, spools that take long to apply, clocks that drift, and planned moves.
+//! servers that lose power, spools that take long to apply, clocks that drift, planned moves, and changes of the mode.
 
+mod change;
 mod executor;
 #[path = "../../../agent/module/src/session/home/lease.rs"]
 mod lease;
@@ -23,6 +24,8 @@ struct Story {
     world: Rc<World>,
     /// Of each machine, the last commit that has returned.
     acknowledged: Vec<u64>,
+    /// The same in the mode "any", until a home writes.
+    unleased: Vec<u64>,
     writer: Option<usize>,
     tally: Tally,
     trace: Vec<String>,
@@ -38,6 +41,8 @@ impl Story {
         };
         let witness = has_witness.then(|| rng.random_range(0..count));
         let machine = |number| Machine {
+            writes: Cell::default(),
+            changed_in: Cell::default(),
             floor: Cell::default(),
             is_witness: witness == Some(number),
             commits_alone: Cell::default(),
@@ -63,6 +68,7 @@ impl Story {
         Story {
             world,
             acknowledged: vec![0; count],
+            unleased: vec![0; count],
             writer: None,
             tally: Tally::new(),
             trace: Vec::new(),
@@ -151,6 +157,12 @@ impl Story {
         let world = Rc::clone(&self.world);
         let mut applied = world.machines[writer].applied.borrow_mut();
         applied[writer] += 1;
+        let unleased = std::mem::replace(&mut self.unleased, vec![0; applied.len()]);
+        if applied.iter().zip(&unleased).any(|(has, it)| has < it) {
+            return Err(format!(
+                "the first home {writer} has {applied:?} of {unleased:?}"
+            ));
+        }
         if world.machines[writer].commits_alone.get() {
             self.acknowledged[writer] = applied[writer];
             *self.tally.entry("commits without a copy").or_default() += 1;

@@ -76,6 +76,9 @@ pub struct AppliedConfig {
     pub audit_error: Option<String>,
     /// Has its server failed to start with them?
     pub has_failed_start: bool,
+    /// What a change of `[writes]` still waits for there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub writes_pending: Option<String>,
     /// Why settings have no effect there.
     pub problems: Vec<String>,
 }

@@ -127,9 +127,19 @@ async fn submit_change(
             .as_ref()
             .is_ok_and(|applied| applied.version >= version)
     };
+    // A node whose server is down makes the change when that is back.
+    let pending = |it: &MemberConfig| {
+        let applied = it
+            .applied
+            .as_ref()
+            .ok()
+            .filter(|it| it.audit_error.is_none())?;
+        Some((it.name.clone(), applied.writes_pending.clone()?))
+    };
+    let is_awaited = |it: &MemberConfig| it.is_up && !has(it) || pending(it).is_some();
     let mut members = Vec::new();
     let applied = async {
-        while members.is_empty() || members.iter().any(|it: &MemberConfig| it.is_up && !has(it)) {
+        while members.is_empty() || members.iter().any(is_awaited) {
             sleep(POLL).await;
             // This node's agent may be restarting.
             members = fetch_states(global).await.unwrap_or_default();
@@ -150,7 +160,16 @@ async fn submit_change(
     if !absent.is_empty() {
         print_sanitized(&format!("{} will get it later", names(&absent)))?;
     }
-    report_effects(&done, "cluster")
+    let exit = report_effects(&done, "cluster")?;
+    match done.iter().find_map(pending) {
+        None => Ok(exit),
+        Some((name, why)) => Err(CommandFailure::new(
+            Exit::Degraded,
+            crate::cli::acting::sanitize_lines(&format!(
+                "the change of [writes] is not complete on {name}: {why}\nIt continues: see pgaa-agent status"
+            )),
+        )),
+    }
 }
 
 /// Names the restart that is due, and fails if a setting has no effect somewhere.

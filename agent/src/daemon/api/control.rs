@@ -338,11 +338,18 @@ async fn assign_ranges(
     if node.settings.writes.mode == WriteMode::Home {
         return Ok(ActOutcome::done(SHARED_SEQUENCES).with_json(json!([])));
     }
-    let names = match names {
+    let pending = node.for_failover.home_lease.pending_change();
+    if let Some(pending) = pending.filter(|it| it.former.is_some()) {
+        bail!(
+            "the change of [writes] is not complete, and gives each node its ranges by itself: {}",
+            pending.why
+        );
+    }
+    let wanted = match names {
         [] => Vec::new(),
         names => full_names(names, &node.postgres.ddl.fix_sequences(&[], true).await?)?,
     };
-    let fixes = node.postgres.ddl.fix_sequences(&names, dry_run).await?;
+    let fixes = node.postgres.ddl.fix_sequences(&wanted, dry_run).await?;
     let changed = fixes.iter().filter(|fix| !fix.ranged);
     let mut changed: Vec<String> = changed.map(|fix| fix.sequence.clone()).collect();
     if names.is_empty() {
@@ -358,6 +365,9 @@ async fn assign_ranges(
     };
     if !dry_run && !changed.is_empty() {
         node.record_event(EventKind::SequencesFixed, text.clone());
+    }
+    if !dry_run {
+        schema::confirm_ranges(&node.for_schema, &wanted).await?;
     }
     Ok(ActOutcome::done(text).with_json(sequence_rows(&fixes)))
 }

@@ -1,6 +1,5 @@
 //! Answers other members. Who calls was proven by the connection.
 
-use crate::config::WriteMode;
 use crate::daemon::cluster::{clones, keys, membership};
 use crate::daemon::failover;
 use crate::daemon::rows::{check, verify};
@@ -222,9 +221,9 @@ impl MeshHost for MeshService {
         &self,
         from: NodeId,
         request: home_lease::HomeRequest,
-        mode: WriteMode,
+        caller: crate::peer::CallerWrites,
     ) -> Result<home_lease::HomeResponse, Refusal> {
-        failover::lease::answer_request(&self.0.for_failover, from, request, mode).await
+        failover::lease::answer_request(&self.0.for_failover, from, request, caller).await
     }
 
     async fn move_home(&self, to: NodeId) -> Result<(), Refusal> {

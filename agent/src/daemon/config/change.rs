@@ -1,15 +1,18 @@
 //! `config set`, `unset` and `edit`: every member that answers checks the new version, and then a majority decides.
 
 use super::request_all;
-use crate::config::Settings;
 use crate::config::mesh::{Edit, apply_edits, describe_difference};
+use crate::config::{Settings, WriteSettings};
 use crate::control::ActOutcome;
 use crate::daemon::cluster::membership;
+use crate::daemon::failover::lease;
 use crate::daemon::state::context::ConfigContext;
 use crate::peer::ConfigRequest;
 use anyhow::{Context, bail, ensure};
+use pgaa_core::cluster::membership::membership_voters;
 use pgaa_core::cluster::mesh_config::{BYTES_MAX, MeshConfig};
 use pgaa_core::cluster::roster::Roster;
+use pgaa_core::cluster::state::NodeState;
 use pgaa_core::quorum::is_majority;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -55,6 +58,7 @@ pub(super) async fn apply_change(
         check_everywhere(node, &roster, &next).await?;
         if let Ok(next) = loaded.with_mesh(&next) {
             check_copies(&loaded.settings, &next.settings, &roster)?;
+            difference += &check_writes(node, &roster, &next.settings.writes).await?;
             if loaded.settings.restore.target.is_some()
                 && !loaded
                     .settings
@@ -118,6 +122,45 @@ async fn check_everywhere(
         );
     }
     Ok(())
+}
+
+/// The first home needs every server, so writes would stop until a missing one is back. A witness that has missed that home would
+/// demand the same of the next. Returns a note for the operator.
+async fn check_writes(
+    node: &Arc<ConfigContext>,
+    roster: &Roster,
+    next: &WriteSettings,
+) -> anyhow::Result<String> {
+    let current = &node.settings.writes;
+    if next.has_lease() && !next.has_same_effect(current) {
+        let voters = membership_voters(roster);
+        for (member, _) in request_all(node, &ConfigRequest::State).await {
+            let answers = member.applied.is_ok_and(|it| it.audit_error.is_none());
+            let state = roster.record(member.node).map(|it| it.state);
+            ensure!(
+                !voters.contains(&member.node) || answers && state.is_some_and(can_be_fenced),
+                "nothing was changed: {} doesn't answer or isn't ready, and the first home needs all members. \
+                 Start it or remove it first",
+                member.name
+            );
+        }
+    }
+    let outdated = lease::outdated_member(roster)
+        .filter(|_| next.mode != current.mode && !next.covers(current));
+    Ok(outdated.map_or_else(String::new, |name| {
+        format!(
+            "\n{name} runs an older agent, so the nodes admit writes at once. Keep the applications stopped until \
+             pgaa-agent sequences fix has succeeded."
+        )
+    }))
+}
+
+/// An agent that has just restarted is ready in a moment.
+fn can_be_fenced(state: NodeState) -> bool {
+    matches!(
+        state,
+        NodeState::Ready | NodeState::Leaving | NodeState::Booting | NodeState::Configuring
+    )
 }
 
 /// Commits would wait for nodes that don't exist.

@@ -10,6 +10,7 @@ pub mod restart;
 mod trial;
 pub mod user_data;
 
+use super::failover::lease;
 use super::local::server_conf::run_blocking;
 use super::state::agent::AgentState;
 use super::state::context::ConfigContext;
@@ -170,12 +171,13 @@ async fn request_all(
 }
 
 /// Read from the server and its files now, not from the last observation.
-async fn read_applied_state(node: &AgentState) -> AppliedConfig {
+async fn read_applied_state(node: &ConfigContext) -> AppliedConfig {
     let version = node.config.applied.lock().unwrap_or(0);
     let refused = node.config.refused.lock().clone();
     let mut state = AppliedConfig {
         version: refused.as_ref().map_or(version, |it| it.version),
         problems: refused.map(|it| it.text).into_iter().collect(),
+        writes_pending: lease::pending_reason(&node.for_failover),
         ..AppliedConfig::default()
     };
     if node.settings.policy.is_witness {

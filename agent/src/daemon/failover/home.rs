@@ -179,6 +179,10 @@ pub fn unready_reason(node: &FailoverContext) -> Option<String> {
         None => in_roster(&|it| is_left_behind(it, node.id(), &answering))
             .then_some("it can't keep up with the others"),
     };
+    let former = node.home_lease.pending_change().and_then(|it| it.former);
+    let changing = former.filter(|it| it.roles().is_none());
+    let sick =
+        sick.or(changing.map(|_| "it refuses writes until the change of writes.mode is complete"));
     draining.or_else(blocked).or(sick.map(str::to_owned))
 }
 

@@ -15,6 +15,7 @@ mod structure;
 pub mod triggers;
 mod views;
 
+pub use ranges::confirm_ranges;
 pub use report::{allow_without, schema_findings};
 
 use crate::daemon::state::context::SchemaContext;

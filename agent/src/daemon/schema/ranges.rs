@@ -1,24 +1,36 @@
 //! Gives this node another range of a sequence's values before its own one comes to an end, and reports ranges that overlap.
 
 use crate::config::WriteMode;
+use crate::daemon::local::providers;
 use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::context::SchemaContext;
 use crate::daemon::state::periodic::Job;
 use crate::events::EventKind;
-use crate::postgres::SequenceCheck;
+use crate::postgres::{HomeConnection, SequenceCheck};
 use crate::restore::found::RestoreRecord;
+use anyhow::{Context, ensure};
+use futures_util::future::try_join_all;
+use pgaa_core::cluster::lifecycle::Stage;
+use pgaa_core::cluster::state::NodeState;
+use pgaa_core::deadline::Silence;
 use pgaa_core::finding::{Finding, FindingCode, Health, Subject};
+use pgaa_core::ids::{Lsn, NodeId, pglogical_node_name};
 use pgaa_core::observed::SequenceFacts;
 use pgaa_core::text::abbreviate_names;
 use pgaa_core::time::Mono;
 use std::collections::BTreeSet;
 use std::time::Duration;
+use tokio::time::{sleep, timeout};
 
 const JOB: Job = Job::every("giving sequences further values", Duration::from_secs(2));
 
 /// The interval between two checks of all sequences. A range that moves is reported sooner, so an overlap in two checks
 /// is real.
 const CHECK_PERIOD: Duration = Duration::from_secs(5);
+
+/// How long `sequences fix` waits for a member that doesn't answer or advance, and the interval between its questions.
+const SILENCE_MAX: Duration = Duration::from_secs(10);
+const CONFIRM_PERIOD: Duration = Duration::from_millis(50);
 
 /// The maximum number of listed sequences.
 const NAMED_MAX: usize = 3;
@@ -103,6 +115,69 @@ impl Checks {
         self.ending.clone_from(&found.ending);
         self.last = found;
         Ok(())
+    }
+}
+
+/// Succeeds when every other member has applied what this node has done so far, and has a range of these sequences, or of all.
+pub async fn confirm_ranges(node: &SchemaContext, names: &[String]) -> anyhow::Result<()> {
+    let is_member = node.cluster.lifecycle().stage == Stage::Ready;
+    let Some(roster) = node.cluster.roster().filter(|_| is_member) else {
+        return Ok(());
+    };
+    let epoch = roster
+        .epoch(node.id())
+        .context("this node has no database yet")?;
+    let provider = &pglogical_node_name(node.id(), epoch);
+    let written = node.for_rows.postgres.copier.insert_position().await?;
+    node.write_heartbeat().await?;
+    // One that joins takes no writes yet, and derives its ranges from its source's.
+    let joins = |member: &NodeId| {
+        roster
+            .records
+            .get(member)
+            .is_none_or(|it| it.state == NodeState::Joining)
+    };
+    let others = roster
+        .members()
+        .into_iter()
+        .filter(|it| *it != node.id() && !joins(it));
+    let confirmations = others.map(|member| {
+        let name = roster.name_of(member);
+        async move {
+            let mut lacking = undivided_on(node, member, (provider, written)).await.with_context(|| {
+                format!("{name} may still give the same values as other nodes: repeat the command when it answers and has caught up")
+            })?;
+            lacking.retain(|it| names.is_empty() || names.contains(it));
+            let listed = abbreviate_names(&lacking, lacking.len() as u64, NAMED_MAX);
+            ensure!(
+                lacking.is_empty(),
+                "{name} has no range of {listed}: run pgaa-agent sequences fix there, when it has writes.mode = \"any\""
+            );
+            Ok(())
+        }
+    });
+    try_join_all(confirmations).await.map(drop)
+}
+
+/// The sequences without a range on a member, once it has applied this position of this provider.
+async fn undivided_on(
+    node: &AgentState,
+    member: NodeId,
+    (provider, written): (&str, Lsn),
+) -> anyhow::Result<Vec<String>> {
+    let server = providers::member_server(node, member)?;
+    let mut connection = timeout(SILENCE_MAX, HomeConnection::open(&server)).await??;
+    let mut silence = Silence::default();
+    loop {
+        let applied = timeout(SILENCE_MAX, connection.applied_position(provider)).await??;
+        if applied >= Some(written) {
+            return Ok(timeout(SILENCE_MAX, connection.undivided_sequences()).await??);
+        }
+        ensure!(
+            silence.observe(applied, false, node.clocks.mono()) < SILENCE_MAX,
+            "it doesn't apply the changes of this node"
+        );
+        sleep(CONFIRM_PERIOD).await;
     }
 }
 

@@ -76,7 +76,12 @@ impl DaemonContext {
                 agent.id(),
                 agent.settings.stall_timeout,
             ))),
-            home_lease: Arc::new(HomeLeaseState::open(directory, agent.id(), clocks.mono())?),
+            home_lease: Arc::new(HomeLeaseState::open(
+                &agent.settings,
+                agent.cluster.lifecycle().stage,
+                agent.id(),
+                clocks.mono(),
+            )?),
         });
         Ok(DaemonContext {
             for_clock: Arc::new(ClockContext {

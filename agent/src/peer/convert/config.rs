@@ -90,6 +90,10 @@ pub(in crate::peer) fn decode_applied_config(
             .audit_error
             .map(|it| decode_text("configure.audit_error", it, TEXT_BYTES_MAX))
             .transpose()?,
+        writes_pending: reply
+            .writes_pending
+            .map(|it| decode_text("configure.writes_pending", it, TEXT_BYTES_MAX))
+            .transpose()?,
         problems: texts("configure.problems", reply.problems, TEXT_BYTES_MAX)?,
     })
 }
@@ -103,6 +107,10 @@ pub(in crate::peer) fn encode_applied_config(applied: &AppliedConfig) -> wire::C
         has_failed_start: applied.has_failed_start,
         audit_error: applied
             .audit_error
+            .as_ref()
+            .map(|it| encode_text(it, TEXT_BYTES_MAX)),
+        writes_pending: applied
+            .writes_pending
             .as_ref()
             .map(|it| encode_text(it, TEXT_BYTES_MAX)),
         problems: texts(&applied.problems, TEXT_BYTES_MAX),

@@ -2,6 +2,7 @@
 
 use super::{Decoded, decode_node, encode_node, invalid_field, limit_count, require_field};
 use crate::config::WriteMode;
+use crate::peer::CallerWrites;
 use pgaa_core::failover::home_lease::{Floor, HomeRequest, HomeResponse, Vote};
 use pgaa_core::ids::Lsn;
 use pgaa_core::time::Wall;
@@ -42,7 +43,7 @@ fn encode_floor(floor: Floor) -> wire::HomeFloor {
 
 pub(in crate::peer) fn decode_home_request(
     request: &wire::HomeLeaseRequest,
-) -> Decoded<(HomeRequest, WriteMode)> {
+) -> Decoded<(HomeRequest, CallerWrites)> {
     let number = decode_term(request.term)?;
     let question = match Kind::try_from(request.kind) {
         Ok(Kind::Poll) => HomeRequest::Poll,
@@ -58,6 +59,7 @@ pub(in crate::peer) fn decode_home_request(
             }
         }
         Ok(Kind::Fence) => HomeRequest::Fence,
+        Ok(Kind::Release) => HomeRequest::Release,
         Ok(Kind::TakeOver) => HomeRequest::TakeOver { term: number },
         Ok(Kind::Store) => HomeRequest::Store(decode_floor(require_field(
             "home_lease.floor",
@@ -65,24 +67,27 @@ pub(in crate::peer) fn decode_home_request(
         )?)?),
         Err(_) => return invalid_field("home_lease.kind", "is not a number this version knows"),
     };
-    Ok((
-        question,
-        if request.all_roles {
+    let caller = CallerWrites {
+        mode: if request.all_roles {
             WriteMode::Home
         } else {
             WriteMode::Any
         },
-    ))
+        roles: request.roles,
+        is_changing: request.is_changing,
+    };
+    Ok((question, caller))
 }
 
 pub(in crate::peer) fn encode_home_request(
     request: HomeRequest,
-    mode: WriteMode,
+    caller: CallerWrites,
 ) -> wire::HomeLeaseRequest {
     let (kind, term, released) = match request {
         HomeRequest::Poll => (Kind::Poll, 0, None),
         HomeRequest::Vote { term, released } => (Kind::Vote, term, released),
         HomeRequest::Fence => (Kind::Fence, 0, None),
+        HomeRequest::Release => (Kind::Release, 0, None),
         HomeRequest::TakeOver { term } => (Kind::TakeOver, term, None),
         HomeRequest::Store(_) => (Kind::Store, 0, None),
     };
@@ -92,7 +97,9 @@ pub(in crate::peer) fn encode_home_request(
         term,
         released_term: released.term,
         released_by: released.home.map(encode_node).unwrap_or_default(),
-        all_roles: mode == WriteMode::Home,
+        all_roles: caller.mode == WriteMode::Home,
+        roles: caller.roles,
+        is_changing: caller.is_changing,
         floor: if let HomeRequest::Store(floor) = request {
             Some(encode_floor(floor))
         } else {
@@ -113,12 +120,14 @@ pub(in crate::peer) fn decode_home_answer(reply: wire::HomeLeaseReply) -> Decode
         granted: reply.granted,
         term: decode_term(reply.term)?,
         is_home: reply.is_home,
+        lacks_majority: reply.lacks_majority,
         able: reply.able,
         positions: reply.has_positions.then_some(positions),
         spooled: read("home_lease.spooled", reply.spooled)?,
         clock: Wall(reply.clock_ms),
         sequences: reply.sequences,
         floor: reply.floor.as_ref().map(decode_floor).transpose()?,
+        changed_in: reply.changed_in.map(decode_term).transpose()?,
     })
 }
 
@@ -131,6 +140,7 @@ pub(in crate::peer) fn encode_home_answer(answer: HomeResponse) -> wire::HomeLea
         granted: answer.granted,
         term: answer.term,
         is_home: answer.is_home,
+        lacks_majority: answer.lacks_majority,
         able: answer.able,
         has_positions: answer.positions.is_some(),
         positions: answer
@@ -143,5 +153,6 @@ pub(in crate::peer) fn encode_home_answer(answer: HomeResponse) -> wire::HomeLea
         clock_ms: answer.clock.0,
         sequences: answer.sequences,
         floor: answer.floor.map(encode_floor),
+        changed_in: answer.changed_in,
     }
 }

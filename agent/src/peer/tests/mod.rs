@@ -397,7 +397,7 @@ impl MeshHost for Host {
         &self,
         _from: NodeId,
         _ask: pgaa_core::failover::home_lease::HomeRequest,
-        _mode: crate::config::WriteMode,
+        _caller: super::CallerWrites,
     ) -> Result<pgaa_core::failover::home_lease::HomeResponse, Refusal> {
         Err(Refusal::new("other_mode", "not in this test"))
     }

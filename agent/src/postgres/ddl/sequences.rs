@@ -48,8 +48,30 @@ pub(in crate::postgres) async fn list_key_sequences(
     excluded: &Vec<String>,
     migrated: bool,
 ) -> Result<Vec<KeySequence>, SqlError> {
+    read_key_sequences(session, excluded, migrated, false).await
+}
+
+/// Those of them that have no range, also while there is one writer.
+pub(in crate::postgres) async fn plain_key_sequences(
+    session: &Session,
+    excluded: &Vec<String>,
+) -> Result<Vec<u32>, SqlError> {
+    let all = read_key_sequences(session, excluded, true, true).await?;
+    Ok(all
+        .iter()
+        .filter(|it| !it.ranged)
+        .map(|it| it.sequence_oid)
+        .collect())
+}
+
+async fn read_key_sequences(
+    session: &Session,
+    excluded: &Vec<String>,
+    migrated: bool,
+    with_shared: bool,
+) -> Result<Vec<KeySequence>, SqlError> {
     let sql = sql!("sequences");
-    let rows = session.rows(&sql, &[excluded]).await?;
+    let rows = session.rows(&sql, &[excluded, &with_shared]).await?;
     let mut found = Vec::with_capacity(rows.len());
     for row in &rows {
         found.push(KeySequence {

@@ -1,10 +1,11 @@
 //! The lease of the home and the sequences that follow it, on the local server and on the home's.
 
+mod change;
 mod probe;
 
 use super::client::error::SqlError;
 use super::client::purpose::Purpose;
-use super::client::session::{APPLICATION_NAME, column, scalar, sql};
+use super::client::session::{APPLICATION_NAME, column, scalar, sql, to_lsn};
 use super::client::wire::Wire;
 use super::source::{Source, SourceError};
 use crate::postgres::client::pool::Pool;
@@ -149,12 +150,13 @@ impl Home {
         )
     }
 
-    /// Advances the sequences to those of other nodes, and beyond those of nodes that can't tell theirs.
+    /// Advances the sequences to those of other nodes, and beyond those of nodes that can't tell theirs. Returns false, and
+    /// does nothing, unless this node has applied the beginning of a term of the one writer, and not its end.
     pub async fn follow_sequences(
         &self,
         others: &[String],
         succession: Succession,
-    ) -> Result<(), SqlError> {
+    ) -> Result<bool, SqlError> {
         // One transaction for all would fill the lock table, take quadratic time, and lose its work at a timeout.
         const LIFTED_AT_ONCE: i32 = 100;
         let (gap, is_unplanned) = (
@@ -168,11 +170,17 @@ impl Home {
             Purpose::Record
         };
         let (session, lift) = (self.pool.take(purpose).await?, sql!("lift_ranges"));
-        while scalar(lift.name, &session.row(&lift, &[&LIFTED_AT_ONCE]).await?)? {}
+        loop {
+            match scalar(lift.name, &session.row(&lift, &[&LIFTED_AT_ONCE]).await?)? {
+                None => return Ok(false),
+                Some(false) => break,
+                Some(true) => {}
+            }
+        }
         session
             .row(&sql!("follow_sequences"), &[&others, &gap, &is_unplanned])
             .await?;
-        Ok(())
+        Ok(true)
     }
 
     /// Records that this node is about to open its term. Fails while it has a part of a late commit.
@@ -202,7 +210,7 @@ impl Home {
     }
 }
 
-/// A connection to the server of the home. Drop it after an error or a timeout.
+/// A connection to the server of the home, or of another member. Drop it after an error or a timeout.
 pub struct HomeConnection(Wire);
 
 impl HomeConnection {
@@ -241,6 +249,21 @@ impl HomeConnection {
                 found,
             }),
         }
+    }
+
+    /// How far that server has applied the changes of a provider, by its name in pglogical.
+    pub async fn applied_position(&mut self, provider: &str) -> Result<Option<Lsn>, SourceError> {
+        let rows = self.0.query(sql!("positions").text).await?;
+        Ok(rows.iter().find_map(|row| match row.as_slice() {
+            [name, position] if name == provider => position.parse().ok().map(to_lsn),
+            _ => None,
+        }))
+    }
+
+    /// The sequences of which that server has no range, although it could.
+    pub async fn undivided_sequences(&mut self) -> Result<Vec<String>, SourceError> {
+        let rows = self.0.query(sql!("undivided").text).await?;
+        Ok(rows.into_iter().flatten().collect())
     }
 
     /// See [`Home::sequence_values`].

@@ -12,6 +12,7 @@ use super::layout::LayoutKind;
 use super::owner::{Owner, OwnerError};
 use super::required::{Note, RequiredSettings, SettingInputs, required_settings};
 use super::server::{InitFlush, Server, ServerError, is_instance};
+use super::writes::StoredWrites;
 use super::{held, sizing};
 use crate::clock::Clocks;
 use crate::config::{Parameters, Settings, distribution_version};
@@ -309,8 +310,13 @@ pub fn needed_with(
         Ok::<_, ProvisionError>((files, disk, written, archive, standbys))
     })??;
     let archive = String::from_utf8_lossy(&archive);
+    let writes = server
+        .owner()
+        .run_as(|| StoredWrites::read(&settings.paths.state_dir))??
+        .map(|it| it.changed_to(&settings.writes, 0));
     Ok(required_settings(SettingInputs {
         settings,
+        writes: writes.as_ref().map_or(&settings.writes, |it| it.enforced()),
         standbys: &String::from_utf8_lossy(&standbys),
         confirms_stored: server
             .owner()

@@ -375,23 +375,20 @@ fn a_mesh_changes_to_home_mode_and_its_keys_go_on_above_all_ranges() -> Result<(
             node.start_agent()?;
         }
         await_home(cluster, members)?;
-        // The election may precede the third node's fence. It then leaves a gap in every sequence, as after a failure.
         let first = anywhere(
             host,
             members,
             "insert into unused default values returning id",
         )?;
-        let gap = first.parse::<i64>()? - 1;
-        ensure!(gap == 0 || gap == 100_000, "the first key is {first}");
+        ensure!(first == "1", "the first key is {first}");
         // The recorded position is that in the WAL, which PostgreSQL writes 32 values ahead.
         let key: i64 = anywhere(host, members, INSERT)?.parse()?;
         ensure!(
-            (1..=33).contains(&(key - gap - highest)),
+            (1..=33).contains(&(key - highest)),
             "{key} follows {highest}"
         );
         members[2].order(&["verify"])?;
 
-        let former = await_home(cluster, members)?;
         members.iter().try_for_each(|node| node.stop_agent())?;
         for node in members {
             let settings = fs::read_to_string(node.config_file())?;
@@ -402,11 +399,9 @@ fn a_mesh_changes_to_home_mode_and_its_keys_go_on_above_all_ranges() -> Result<(
             )?;
             node.start_agent()?;
         }
-        cluster.eventually(seconds(30), "sequences need ranges again", |_| {
-            former.tells("plain_sequence", "note")
-        })?;
-        former.order(&["sequences", "fix"])?;
-        cluster.await_schema_on(former, members)?;
+        await_answer(cluster, members, "show transaction_read_only", "off")?;
+        let fixed = members[0].order(&["sequences", "fix"])?;
+        ensure!(fixed.starts_with("each node has its own values"), "{fixed}");
         members
             .iter()
             .try_for_each(|node| node.application_sql(INSERT).map(drop))?;

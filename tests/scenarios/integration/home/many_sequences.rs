@@ -1,4 +1,4 @@
-//! A mesh with many sequences changes to one writer.
+//! A mesh with many sequences changes to one writer, and back.
 
 use super::await_home;
 use crate::ASSEMBLY_MAX;
@@ -21,6 +21,10 @@ fn ranges_are_lifted_in_small_transactions() -> Result<()> {
         ensure!(next > used, "{next} follows {used}");
         let lifted = "select count(*), count(distinct xmin::text) >= 3 from pg_sequence
                        where seqrelid::regclass::text ~ '^s[0-9]+$' and seqmax = 9223372036854775807";
-        await_answer(cluster, &all, lifted, "210|t")
+        await_answer(cluster, &all, lifted, "210|t")?;
+        a.order(&["config", "set", "writes.mode=any"])?;
+        let keys = [a, b].map(|node| node.application_sql("select nextval('s209')").ok());
+        ensure!(keys[0] != keys[1] && !keys.contains(&None), "{keys:?}");
+        await_answer(cluster, &all, lifted, "0|f")
     })
 }

@@ -4,6 +4,7 @@ mod bank;
 mod fence;
 mod late_commits;
 mod many_sequences;
+mod mode;
 mod replacement;
 mod sites;
 mod survivor;

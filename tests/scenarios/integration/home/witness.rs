@@ -203,3 +203,28 @@ fn a_witness_joins_a_running_mesh_and_leaves_it() -> Result<()> {
         await_answer(cluster, &[a, b], TICKETS, "alone,two")
     })
 }
+
+#[test]
+fn one_server_and_the_witness_return_to_any_and_the_other_follows() -> Result<()> {
+    play_unstarted(3, |cluster| {
+        let all @ [a, b, witness] = cluster.each()?;
+        let (home, away) = found(cluster, all)?;
+        let set = |mode| home.order(&["config", "set", mode, "durability.copies=1"]);
+        away.stop_postgres()?;
+        set("writes.mode=any")?;
+        home.application_sql("insert into ticket (note) values ('second')")?;
+        ensure!(
+            set("writes.mode=home").is_err(),
+            "the first home needs both servers"
+        );
+        away.start_postgres()?;
+        await_answer(cluster, &[away], "show transaction_read_only", "off")?;
+        away.application_sql("insert into ticket (note) values ('third')")?;
+        await_whole(cluster, &[a, b], witness)?;
+        set("writes.mode=home")?;
+        let notes = await_home(cluster, &[a, b])?
+            .application_sql("select string_agg(note, ',' order by note) from ticket")?;
+        ensure!(notes == "first,second,third", "{notes}");
+        Ok(())
+    })
+}

@@ -33,14 +33,17 @@ impl Answers {
         let reachable = voters
             .iter()
             .filter(|voter| **voter == host.me() || host.is_reachable(**voter));
+        let is_fence = matches!(request, HomeRequest::Fence | HomeRequest::Release);
         // A slow node still has its last commits and sequence values to contribute.
         let is_well = |voter: &&NodeId| {
             **voter == host.me()
                 || host
                     .sickness(**voter)
-                    .is_none_or(|it| request == HomeRequest::Fence && !it.is_stall())
+                    .is_none_or(|it| is_fence && !it.is_stall())
         };
-        let needs_all = !is_majority(reachable.clone().filter(is_well).count(), voters.len());
+        let has_changed = host.voter(|voter| voter.changed_in().is_some()) == Some(true);
+        let needs_all = has_changed && request != HomeRequest::Release
+            || !is_majority(reachable.clone().filter(is_well).count(), voters.len());
         let replies = join_all(reachable.filter(|it| needs_all || is_well(it)).map(
             |voter| async move {
                 if *voter == host.me() {
@@ -80,6 +83,62 @@ impl Answers {
         }
     }
 
+    /// After a change of `[writes]`, any server may have taken writes without the lease. So the first home needs each one's answer.
+    pub(super) fn require_all_after_change(
+        &self,
+        host: &impl HomeLeaseHost,
+        counts: impl Fn(NodeId) -> bool,
+    ) -> Result<(), Obstacle> {
+        let has_changed = self.of.values().any(|it| it.changed_in.is_some());
+        let mut servers = self.voters.iter().filter(|it| !host.is_witness(**it));
+        let missing = servers.find(|it| has_changed && !counts(**it));
+        missing.map_or(Ok(()), |it| Err(Obstacle::Unfenced(*it)))
+    }
+
+    /// The answer of a voter whose server has told its positions.
+    pub(super) fn fenced(&self, voter: NodeId) -> Option<&HomeResponse> {
+        self.of.get(&voter).filter(|it| it.positions.is_some())
+    }
+
+    /// Has it named a position behind all its commits?
+    pub(super) fn has_own_position(&self, voter: NodeId) -> bool {
+        let own = self
+            .fenced(voter)
+            .and_then(|it| it.positions.as_ref()?.get(&voter));
+        own.is_some_and(|own| *own > Lsn(0))
+    }
+
+    /// What `node` must have applied before it takes writes.
+    pub(super) fn needed_by(&self, node: NodeId) -> Result<Positions, Obstacle> {
+        let needed = self.furthest_positions();
+        let alone = needed
+            .iter()
+            .find(|(author, position)| **author != node && **position == Floor::ALONE);
+        match alone {
+            Some((author, _)) => Err(Obstacle::Alone(*author)),
+            None => Ok(needed),
+        }
+    }
+
+    pub(super) fn sequence_values(&self) -> Vec<String> {
+        let answers = self.voters.iter().filter_map(|it| self.fenced(*it));
+        answers.map(|answer| answer.sequences.clone()).collect()
+    }
+
+    /// The `former` home is no voter any more if it was removed.
+    pub(super) fn succession(
+        &self,
+        host: &impl HomeLeaseHost,
+        former: Option<NodeId>,
+    ) -> Succession {
+        let mut writers = self.voters.iter().chain(&former);
+        if writers.all(|it| host.is_witness(*it) || self.fenced(*it).is_some()) {
+            Succession::Complete
+        } else {
+            Succession::Incomplete
+        }
+    }
+
     /// Would an election succeed if `home` contributed nothing to it?
     pub(super) fn can_elect_without(&self, home: NodeId) -> bool {
         let mut others = self.clone();
@@ -87,6 +146,7 @@ impl Answers {
         others
             .require_majority(|answer| answer.positions.is_some())
             .is_ok()
+            && self.of.values().all(|it| it.changed_in.is_none())
             && !others.floor().is_some_and(|floor| floor.is_alone())
             && !others.candidates().is_empty()
     }
@@ -115,16 +175,10 @@ impl Answers {
             let known = furthest.entry(author).or_default();
             *known = position.max(*known);
         }
-        let is_fenced = |author: NodeId| {
-            let positions = self
-                .of
-                .get(&author)
-                .and_then(|answer| answer.positions.as_ref());
-            positions
-                .and_then(|it| it.get(&author))
-                .is_some_and(|own| *own > Lsn(0))
-        };
-        if let Some(floor) = self.floor().filter(|floor| !is_fenced(floor.author)) {
+        if let Some(floor) = self
+            .floor()
+            .filter(|floor| !self.has_own_position(floor.author))
+        {
             let known = furthest.entry(floor.author).or_default();
             *known = floor.position.max(*known);
         }
@@ -292,19 +346,10 @@ async fn open_term(
         .await
         .ok_or(Obstacle::Unable(me))?;
     fences.require_majority(|answer| answer.positions.is_some())?;
-    fences
-        .of
-        .get(&me)
-        .and_then(|own| own.positions.as_ref())
-        .ok_or(Obstacle::Unable(me))?;
+    fences.require_all_after_change(host, |it| fences.has_own_position(it))?;
+    fences.fenced(me).ok_or(Obstacle::Unable(me))?;
     let own = || async move { hold().await.and(host.positions().await) };
-    let needed = fences.furthest_positions();
-    if let Some((author, _)) = needed
-        .iter()
-        .find(|(author, position)| **author != me && **position == Floor::ALONE)
-    {
-        return Err(Obstacle::Alone(*author));
-    }
+    let needed = fences.needed_by(me)?;
     let complete = async {
         loop {
             let outcome = catch_up(host, me, &needed, own).await;
@@ -317,30 +362,16 @@ async fn open_term(
     };
     join(complete, await_followers(host, &fences)).await.0?;
     host.voter(|voter| voter.note_floor(fences.floor()));
-    let fenced = |voter: &NodeId| {
-        fences
-            .of
-            .get(voter)
-            .filter(|answer| answer.positions.is_some())
+    let succession = fences.succession(host, former);
+    let former = former.and_then(|it| fences.fenced(it));
+    let is_handed_over =
+        is_planned && former.is_some() && fences.of.values().all(|it| it.changed_in.is_none());
+    let succession = if is_handed_over {
+        Succession::Planned
+    } else {
+        succession
     };
-    // The former home is no voter any more if it was removed.
-    let mut writers = fences
-        .voters
-        .iter()
-        .chain(&former)
-        .filter(|it| !host.is_witness(**it));
-    let former = former.as_ref().and_then(fenced);
-    let succession = match former {
-        Some(_) if is_planned => Succession::Planned,
-        _ if writers.all(|it| fenced(it).is_some()) => Succession::Complete,
-        _ => Succession::Incomplete,
-    };
-    let values = fences
-        .voters
-        .iter()
-        .filter_map(fenced)
-        .map(|answer| answer.sequences.clone());
-    let adopted = host.begin_term(values.collect(), succession);
+    let adopted = host.begin_term(fences.sequence_values(), succession);
     run_while_holding(host, adopted, hold)
         .await
         .ok_or(Obstacle::Unable(me))?;
@@ -359,7 +390,9 @@ async fn open_term(
     }
     let lease = host.enter(term, Phase::Open, None).await;
     let opened = lease.filter(|lease| lease.term == term && lease.phase == Phase::Open);
-    opened.map(drop).ok_or(Obstacle::Unable(me))
+    opened.ok_or(Obstacle::Unable(me))?;
+    host.voter(|voter| voter.note_open(term));
+    Ok(())
 }
 
 /// Runs `work`, and calls `hold` meanwhile. Fails as soon as that does.

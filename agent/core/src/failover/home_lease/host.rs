@@ -66,17 +66,21 @@ pub enum HomeRequest {
     },
     /// Store this, unless you have a greater one.
     Store(Floor),
+    /// My `[writes]` setting has changed. Answer as to a fence, and tell me whether a lease of the former setting still has your grant.
+    Release,
 }
 
 /// A member's answer.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct HomeResponse {
-    /// It votes, or would.
+    /// It votes, or would. After [`HomeRequest::Release`]: it backs no lease of the former setting.
     pub granted: bool,
     /// The term of its vote.
     pub term: u64,
     /// The server is the home in that term, or about to be.
     pub is_home: bool,
+    /// No majority backs that term now.
+    pub lacks_majority: bool,
     /// It could be the home.
     pub able: bool,
     /// Missing if its server doesn't answer, and in answers to votes.
@@ -89,6 +93,8 @@ pub struct HomeResponse {
     pub sequences: String,
     /// The greatest that it has stored.
     pub floor: Option<Floor>,
+    /// See [`Voter::changed_in`].
+    pub changed_in: Option<u64>,
 }
 
 impl HomeResponse {
@@ -133,6 +139,8 @@ pub enum Obstacle {
     NoMajority,
     /// This member has another `[writes]` setting.
     OtherMode(NodeId),
+    /// `[writes]` has changed, and this member may have commits of the former setting that no other node knows of.
+    Unfenced(NodeId),
     /// This node isn't ready, or its server fails.
     Unable(NodeId),
     /// This former home has committed without copies, and its server doesn't answer.

@@ -1,7 +1,9 @@
 //! Decides when this node stands for election, follows another home, or hands its lease over.
 
 use super::election::{Answers, catch_up, positions_of, stand_for_election};
-use super::host::{HomeLeaseHost, HomeRequest, Obstacle, Phase, Readiness, ServerLease};
+use super::host::{
+    HomeLeaseHost, HomeRequest, HomeResponse, Obstacle, Phase, Readiness, ServerLease,
+};
 use super::voter::Vote;
 use super::{PHASE_MAX, floor};
 use crate::failover::sickness::Sickness;
@@ -125,10 +127,13 @@ fn report_obstacle(host: &impl HomeLeaseHost, outcome: Option<Result<(), Obstacl
 
 /// Backs the member that says it is the home. Returns whether there is one that this node didn't back yet.
 fn follow_home(host: &impl HomeLeaseHost, polled: &Answers) -> bool {
+    // After a change of `[writes]`, a term without a majority may be one from before it.
+    let has_changed = host.voter(|voter| voter.changed_in().is_some()) != Some(false);
     let homes = polled
         .of
         .iter()
-        .filter(|(node, answer)| answer.is_home && **node != host.me());
+        .filter(|(node, answer)| answer.is_home && **node != host.me())
+        .filter(|(_, answer)| !(has_changed && answer.lacks_majority));
     let Some((home, answer)) = homes.max_by_key(|(_, answer)| answer.term) else {
         return false;
     };
@@ -158,6 +163,9 @@ async fn seek_election(
         // The others' promises may end a moment later than this node's.
         let answering = polled.require_majority(|answer| answer.positions.is_some());
         return answering.is_err().then_some(Err(obstacle));
+    }
+    if let Err(obstacle) = polled.require_all_after_change(host, |it| polled.fenced(it).is_some()) {
+        return Some(Err(obstacle));
     }
     if host.is_witness(host.me()) {
         return None;
@@ -219,6 +227,7 @@ async fn serve_term(
         host.enter(lease.term, Phase::Closed, None).await;
         return None;
     }
+    host.voter(|voter| voter.note_open(lease.term));
     memory.named = lease.has_majority.then_some(me);
     host.report(|view| view.home = memory.named);
     let readiness = host.readiness();
@@ -246,11 +255,16 @@ async fn serve_term(
         return Some(if matters { Err(obstacle) } else { Ok(()) });
     }
     floor::spread_floor(host, &polled).await;
+    if let Err(obstacle) = polled.require_all_after_change(host, |it| polled.fenced(it).is_some()) {
+        // No election would succeed.
+        return Some(Err(obstacle));
+    }
+    let changes = |it: &HomeResponse| it.changed_in.is_some_and(|term| term >= lease.term);
     let next = polled.candidates().into_iter().find(|node| *node != me);
     let handed = match successor.or(next.filter(|_| retires)) {
         Some(successor) => hand_over(host, lease.term, successor, &polled, memory).await,
-        // A member that has voted in a failed election can't renew an earlier term.
-        None if polled.highest_term() > lease.term => {
+        // A member that has voted in a failed election can't renew an earlier term. One whose `[writes]` has changed needs a fence.
+        None if polled.highest_term() > lease.term || polled.of.values().any(changes) => {
             close_term(host, lease.term).await?;
             // Otherwise that election may be under way, and a higher term would make it fail.
             lease.has_majority.then_some(())?;
@@ -299,7 +313,7 @@ async fn hand_over(
 }
 
 /// Lets the transactions end that write now. Returns when no further one can commit.
-async fn close_term(host: &impl HomeLeaseHost, term: u64) -> Option<()> {
+pub(super) async fn close_term(host: &impl HomeLeaseHost, term: u64) -> Option<()> {
     host.report(|view| view.home = None);
     let time_limit = host.drain_time();
     host.enter(term, Phase::Draining, Some(time_limit + PHASE_MAX))

@@ -3,12 +3,14 @@
 //!
 //! Every agent runs [`maintain_lease`], runs [`renew_grant`] for its current vote, and gives members' requests to [`answer_request`].
 
+mod change;
 mod election;
 mod floor;
 mod host;
 mod keeper;
 mod voter;
 
+pub use change::{Release, catch_up_for_release, close_own_term};
 pub use floor::{Commits, Floor, FloorKeeper};
 pub use host::{
     HomeLeaseHost, HomeLeaseView, HomeRequest, HomeResponse, Obstacle, Phase, Positions, Readiness,

@@ -22,6 +22,8 @@ pub struct Voter {
     vote: Vote,
     /// Stored as well.
     floor: Option<Floor>,
+    /// Stored as well.
+    changed_in: Option<u64>,
     /// Up to this term the server commits alone only under a floor of that term.
     pub(super) guarded_term: u64,
     /// A grant of this node may be valid until then.
@@ -52,6 +54,7 @@ impl Voter {
         Voter {
             vote,
             floor,
+            changed_in: None,
             guarded_term: 0,
             bound_until: bound.unwrap_or_default(),
             patient_until: Mono::default(),
@@ -72,6 +75,28 @@ impl Voter {
     #[must_use]
     pub fn floor(&self) -> Option<Floor> {
         self.floor
+    }
+
+    /// Restores [`Voter::changed_in`].
+    #[must_use]
+    pub fn with_change(self, changed_in: Option<u64>) -> Voter {
+        Voter { changed_in, ..self }
+    }
+
+    /// The term of its vote when `[writes]` changed, until it sees a later term open. Meanwhile an election needs all servers.
+    #[must_use]
+    pub fn changed_in(&self) -> Option<u64> {
+        self.changed_in
+    }
+
+    /// Is its vote from before a change of `[writes]`?
+    #[must_use]
+    pub fn has_former_vote(&self) -> bool {
+        self.changed_in.is_some_and(|term| self.vote.term <= term)
+    }
+
+    pub(super) fn note_open(&mut self, term: u64) {
+        self.changed_in.take_if(|changed_in| *changed_in < term);
     }
 
     pub(super) fn note_floor(&mut self, floor: Option<Floor>) {
@@ -134,7 +159,21 @@ async fn close_own(host: &impl HomeLeaseHost, vote: Vote) -> bool {
     host.voter(confirm) == Some(true)
 }
 
-/// Answers a member, or this node itself.
+/// Does this node back no lease from before its `[writes]` changed? It asks that lease's server, which may have closed it.
+async fn has_left_lease(host: &impl HomeLeaseHost) -> bool {
+    let is_free = |voter: &mut Voter| !voter.has_former_vote() || voter.is_free(host.now());
+    let (vote, is_bound) = (vote_of(host), host.voter(is_free) != Some(true));
+    if let Some(home) = vote.home.filter(|it| is_bound && host.is_reachable(*it)) {
+        // The first call on a connection grants nothing.
+        let renewal = host.renew(home, vote.term, Duration::ZERO).await;
+        if renewal.is_some_and(|it| it.phase == Phase::Closed) {
+            host.voter(|voter| voter.release(vote));
+        }
+    }
+    host.voter(is_free) == Some(true)
+}
+
+/// Answers a member, or this node itself. The host should have no connection for renewals, or it may shorten its last grant.
 pub async fn answer_request(
     host: &impl HomeLeaseHost,
     from: NodeId,
@@ -152,10 +191,12 @@ pub async fn answer_request(
         let lease = host.lease().await;
         let live = lease.filter(|lease| lease.term == before.term && lease.phase != Phase::Closed);
         answer.is_home = live.is_some();
+        answer.lacks_majority = live.is_some_and(|lease| !lease.has_majority);
         is_serving = live.is_some_and(|lease| lease.has_majority || lease.phase == Phase::Prepared);
     }
     match request {
         HomeRequest::Poll => {
+            has_left_lease(host).await;
             read_positions(host, &mut answer).await;
             answer.granted =
                 !is_serving && host.voter(|voter| voter.is_free(host.now())) == Some(true);
@@ -174,7 +215,9 @@ pub async fn answer_request(
                 && host.voter(cast) == Some(true)
                 && (from == host.me() || close_own(host, vote).await);
         }
-        HomeRequest::Fence => {
+        HomeRequest::Fence | HomeRequest::Release => {
+            // Read first: the positions must cover what the lease has admitted.
+            answer.granted = request == HomeRequest::Release && has_left_lease(host).await;
             let fence = host.fence().await;
             read_positions(host, &mut answer).await;
             let held = answer.received_positions();
@@ -195,6 +238,7 @@ pub async fn answer_request(
         HomeRequest::Store(floor) => drop(host.voter(|voter| voter.note_floor(Some(floor)))),
     }
     answer.floor = host.voter(|voter| voter.floor).flatten();
+    answer.changed_in = host.voter(|voter| voter.changed_in).flatten();
     answer.term = vote_of(host).term;
     answer.is_home &= answer.term == before.term;
     answer.clock = host.wall();
@@ -210,7 +254,9 @@ async fn read_positions(host: &impl HomeLeaseHost, answer: &mut HomeResponse) {
 /// Renews the lease of the node that `vote` names. Never returns: drop it when the vote changes.
 pub async fn renew_grant(host: &impl HomeLeaseHost, vote: Vote) {
     let pace = host.pace();
-    let Some(home) = vote.home.filter(|home| *home != host.me()) else {
+    // A term from before a change of `[writes]` must not resume: other nodes may have taken writes since.
+    let is_current = host.voter(|voter| voter.has_former_vote()) == Some(false);
+    let Some(home) = vote.home.filter(|home| *home != host.me() && is_current) else {
         return std::future::pending().await;
     };
     let mut known = None;
@@ -239,6 +285,9 @@ pub async fn renew_grant(host: &impl HomeLeaseHost, vote: Vote) {
             return std::future::pending().await;
         };
         let is_open = renewal.is_some_and(|it| it.phase == Phase::Open && it.has_majority);
+        if is_open {
+            host.voter(|voter| voter.note_open(vote.term));
+        }
         if renewal.is_some() && known.replace(is_open) != Some(is_open) {
             host.wake();
         }

@@ -221,18 +221,19 @@ impl HomeLeaseHost for LeaseHost<'_> {
         let Some(address) = self.node.cluster.with_roster(known).flatten() else {
             return Reply::Silent;
         };
-        let mode = self.node.settings.writes.mode;
+        // A member that has the former setting, and has fallen silent, keeps no majority from admitting more.
+        let remembers = request != HomeRequest::Release;
         let reply = match self
             .node
             .peers
-            .home_lease(member, address, request, mode)
+            .home_lease(member, address, request, super::own_writes(self.node))
             .await
         {
             Err(PeerError::Refused { refusal, .. }) if refusal.code == OTHER_MODE => {
                 Reply::OtherMode
             }
             Err(PeerError::Unsupported(_)) => Reply::OtherMode,
-            Err(_) if self.node.home_lease.has_other_mode(member) => Reply::OtherMode,
+            Err(_) if remembers && self.node.home_lease.has_other_mode(member) => Reply::OtherMode,
             answer => ok_or_log("a request", answer).map_or(Reply::Silent, Reply::Answered),
         };
         self.node
@@ -337,12 +338,12 @@ impl HomeLeaseHost for LeaseHost<'_> {
         if self.node.settings.policy.is_witness {
             return Some((Lsn::default(), "{}".to_owned()));
         }
-        let for_all_roles = self.node.settings.writes.mode == WriteMode::Home;
-        ok_or_log(
-            "the fence",
-            self.node.postgres.home.enforces_home(for_all_roles).await,
-        )?
-        .then_some(())?;
+        let writes = &self.node.settings.writes;
+        if writes.has_lease() && self.node.home_lease.pending_change().is_none() {
+            let home = &self.node.postgres.home;
+            let enforces = home.enforces_home(writes.mode == WriteMode::Home).await;
+            ok_or_log("the fence", enforces)?.then_some(())?;
+        }
         let lifecycle = self.node.cluster.lifecycle();
         if lifecycle.quarantined.is_some()
             || !matches!(lifecycle.stage, Stage::Ready | Stage::Leaving)
@@ -380,5 +381,6 @@ impl HomeLeaseHost for LeaseHost<'_> {
                 .follow_sequences(&values, succession)
                 .await,
         )
+        .map(drop)
     }
 }

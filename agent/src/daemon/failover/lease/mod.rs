@@ -1,8 +1,10 @@
 //! Runs the lease of the home, where `[writes]` asks for one. `pgaa_core::failover::home_lease` decides.
 
+mod change;
 mod host;
 mod report;
 
+pub use change::{outdated_member, pending_reason};
 pub(super) use host::{LeaseHost, has_witness};
 pub use report::lease_findings;
 
@@ -10,11 +12,10 @@ use crate::config::WriteMode;
 use crate::control::ActOutcome;
 use crate::daemon::cluster::membership;
 use crate::daemon::local::providers;
-use crate::daemon::local::server_conf::write_settings;
 use crate::daemon::state::context::FailoverContext;
 use crate::deadlines::TimedAttempt;
 use crate::events::EventKind;
-use crate::peer::Refusal;
+use crate::peer::{CallerWrites, Refusal};
 use crate::postgres::HomeConnection;
 use anyhow::{Context, bail, ensure};
 use host::OTHER_MODE;
@@ -22,6 +23,8 @@ use log::{debug, warn};
 use pgaa_core::failover::home_lease::{self, HomeLeaseHost, HomeRequest, HomeResponse};
 use pgaa_core::failover::sickness::Sickness;
 use pgaa_core::ids::NodeId;
+use ring::digest::{SHA256, digest};
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,10 +38,7 @@ const MOVE_MAX: Duration = Duration::from_secs(15);
 
 /// Runs until the agent stops.
 pub async fn run(node: Arc<FailoverContext>) {
-    while let Err(error) = configure_server(&node).await {
-        debug!("[writes] is applied to the server later: {error:#}");
-        sleep(SEQUENCES_PERIOD).await;
-    }
+    change::apply_settings(&node).await;
     if !node.settings.writes.has_lease() {
         return std::future::pending().await;
     }
@@ -48,22 +48,6 @@ pub async fn run(node: Arc<FailoverContext>) {
         support_home(&node),
         note_changes(&node)
     );
-}
-
-/// `[writes]` may have changed since the last start, also to no lease at all.
-async fn configure_server(node: &FailoverContext) -> anyhow::Result<()> {
-    if node.settings.policy.is_witness {
-        return Ok(());
-    }
-    node.server
-        .watch_migrated()
-        .wait_for(|migrated| *migrated)
-        .await?;
-    let enforces = |for_all_roles| node.postgres.home.enforces_home(for_all_roles);
-    if node.settings.writes.has_lease() || enforces(true).await? || enforces(false).await? {
-        write_settings(&node.agent).await?;
-    }
-    Ok(())
 }
 
 /// Backs the home of the current vote, and follows its sequences.
@@ -99,14 +83,12 @@ async fn follow_sequences(node: &FailoverContext, home: NodeId) -> anyhow::Resul
             .await
             .inspect_err(|_| attempt.note_expiry())??;
         attempt.note_success();
-        if values != last {
-            node.postgres
-                .home
-                .follow_sequences(
-                    std::slice::from_ref(&values),
-                    home_lease::Succession::Planned,
-                )
-                .await?;
+        let (home, planned) = (&node.postgres.home, home_lease::Succession::Planned);
+        if values != last
+            && home
+                .follow_sequences(std::slice::from_ref(&values), planned)
+                .await?
+        {
             last = values;
         }
         // With thousands of sequences it takes seconds.
@@ -146,29 +128,65 @@ async fn note_changes(node: &FailoverContext) {
     }
 }
 
-/// Answers a member whose `writes.mode` is `mode`.
+/// This node's `[writes]`, as its requests state them.
+fn own_writes(node: &FailoverContext) -> CallerWrites {
+    let writes = &node.settings.writes;
+    let roles: BTreeSet<&str> = writes
+        .roles()
+        .into_iter()
+        .flatten()
+        .map(String::as_str)
+        .collect();
+    let roles = digest(&SHA256, Vec::from_iter(roles).join("\0").as_bytes());
+    let changed_in = node.home_lease.change_voter(|voter| voter.changed_in());
+    CallerWrites {
+        mode: writes.mode,
+        roles: roles
+            .as_ref()
+            .first_chunk()
+            .map_or(0, |it| u64::from_be_bytes(*it))
+            | 1,
+        is_changing: changed_in.flatten().is_some(),
+    }
+}
+
+/// Answers a member that has these `[writes]`.
 pub async fn answer_request(
     node: &FailoverContext,
     from: NodeId,
     request: HomeRequest,
-    mode: WriteMode,
+    caller: CallerWrites,
 ) -> Result<HomeResponse, Refusal> {
-    let writes = &node.settings.writes;
-    // A server that is down takes no writes.
-    let is_unfenced = async || {
-        !node.settings.policy.is_witness
-            && matches!(
-                node.postgres
-                    .home
-                    .enforces_home(mode == WriteMode::Home)
-                    .await,
+    let (own, pending) = (own_writes(node), node.home_lease.pending_change());
+    // Other roles matter only during a change: they have never kept a mesh from electing a home.
+    let has_other_roles =
+        ![0, own.roles].contains(&caller.roles) && (own.is_changing || caller.is_changing);
+    let is_prepared = match request {
+        _ if own.mode != caller.mode || has_other_roles => false,
+        HomeRequest::Release if pending.as_ref().is_some_and(|it| !it.is_closed) => {
+            if node.postgres.home.has_lease_functions().await.is_err() {
+                // It counts as silent, so the others continue as after a failure.
+                return Err(Refusal::new("no_server", "this node's server is down"));
+            }
+            false
+        }
+        HomeRequest::Release => true,
+        _ if pending.is_some() || !node.settings.writes.has_lease() => false,
+        // A server that is down takes no writes.
+        HomeRequest::Poll if !node.settings.policy.is_witness => {
+            let for_all_roles = own.mode == WriteMode::Home;
+            !matches!(
+                node.postgres.home.enforces_home(for_all_roles).await,
                 Ok(false)
             )
+        }
+        HomeRequest::Poll
+        | HomeRequest::Vote { .. }
+        | HomeRequest::Fence
+        | HomeRequest::TakeOver { .. }
+        | HomeRequest::Store(_) => true,
     };
-    if !writes.has_lease()
-        || writes.mode != mode
-        || request == HomeRequest::Poll && is_unfenced().await
-    {
+    if !is_prepared {
         return Err(Refusal::new(
             OTHER_MODE,
             "this node has another [writes] setting",

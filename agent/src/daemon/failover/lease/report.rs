@@ -23,6 +23,10 @@ pub(super) fn in_words(node: &AgentState, obstacle: Obstacle) -> String {
             "{} has another [writes] setting or an older agent, or awaits a restart",
             name(member)
         ),
+        Obstacle::Unfenced(member) => format!(
+            "{} doesn't answer or isn't ready, and may have taken writes with the former [writes] setting",
+            name(member)
+        ),
         Obstacle::Unable(member) => format!(
             "{} doesn't answer, isn't ready, or awaits a restart",
             name(member)
@@ -62,7 +66,28 @@ pub fn lease_findings(node: &FailoverContext) -> Vec<Finding> {
     let (view, since) = node.home_lease.view();
     let why = view.obstacle.map(|obstacle| in_words(node, obstacle));
     let mut findings = Vec::new();
-    if !node.settings.writes.has_lease() || node.cluster.lifecycle().stage != Stage::Ready {
+    if node.cluster.lifecycle().stage != Stage::Ready {
+        return findings;
+    }
+    if let Some(pending) = node.home_lease.pending_change() {
+        let is_slow = node.clocks.mono().since(since) > node.settings.network.drain + VACANCY_MAX;
+        return vec![Finding {
+            severity: if is_slow {
+                Health::Critical
+            } else {
+                Health::Degraded
+            },
+            code: FindingCode::WriteModeDiffers.into(),
+            text: format!(
+                "[writes] has changed, and this node refuses writes until the change is complete: {}",
+                pending.why
+            ),
+            command: "wait; give all nodes the same [writes], and start those that are down"
+                .to_owned(),
+            subject: Subject::default(),
+        }];
+    }
+    if !node.settings.writes.has_lease() {
         return findings;
     }
     if let (Some(Obstacle::OtherMode(_)), Some(why)) = (view.obstacle, &why) {

@@ -27,8 +27,8 @@ SELECT DISTINCT
   JOIN pg_catalog.pg_class AS sc ON sc.oid = q.seqrelid
   JOIN pg_catalog.pg_namespace AS sn ON sn.oid = sc.relnamespace
  WHERE x.indisunique
-   -- See pgaa.shares_sequences(): with one writer no sequence needs ranges.
-   AND pg_catalog.current_setting('pgaa.home_only', true) IS DISTINCT FROM 'on'
+   -- See pgaa.shares_sequences(): with one writer no sequence needs ranges. $2 lists them anyway.
+   AND ($2::bool OR pg_catalog.current_setting('pgaa.home_only', true) IS DISTINCT FROM 'on')
    AND c.relkind IN ('r', 'p')
    AND c.relpersistence = 'p'
    AND n.nspname !~ '^pg_'

@@ -1,2 +1,2 @@
--- Lifts the ranges of at most $1 sequences, and returns whether any may be left. Idempotent.
-SELECT CASE WHEN pgaa.shares_sequences() THEN pgaa.lift_some_ranges($1::int4) = $1::int4 ELSE false END
+-- Lifts the ranges of at most $1 sequences, and returns whether any may be left; NULL if no term of the one writer runs. Idempotent.
+SELECT CASE WHEN pgaa.may_lift_ranges() THEN pgaa.lift_some_ranges($1::int4) = $1::int4 END

@@ -279,13 +279,13 @@ impl<'a> List<'a> {
 
     /// Adds the roles that write only on the home (`[writes]`). In the file, so that it holds from the server's start.
     fn add_writes(&mut self) {
-        let settings = self.inputs.settings;
-        if !settings.writes.has_lease() {
+        let (settings, writes) = (self.inputs.settings, self.inputs.writes);
+        if !writes.has_lease() {
             return;
         }
         let why = "the server module refuses writes unless this node is the home";
         self.require_exactly("pgaa.home_database", &settings.policy.database, why);
-        match settings.writes.roles() {
+        match writes.roles() {
             None => self.require_exactly("pgaa.home_only", "on", why),
             Some(roles) => {
                 let quoted = roles

@@ -6,7 +6,7 @@
 
 use super::conf::{Assigned, split_list};
 use super::layout::LayoutKind;
-use crate::config::{Parameters, Settings};
+use crate::config::{Parameters, Settings, WriteSettings};
 use crate::postgres::instance::library::Preload;
 use crate::trust::credentials::TlsFiles;
 use pgaa_core::wal_guard::DiskFacts;
@@ -128,6 +128,8 @@ impl RequiredSettings {
 pub struct SettingInputs<'a> {
     /// The configuration.
     pub settings: &'a Settings,
+    /// The `[writes]` that the server must enforce now.
+    pub writes: &'a WriteSettings,
     /// Where our certificate lies.
     pub tls: &'a TlsFiles,
     /// How the cluster is laid out.

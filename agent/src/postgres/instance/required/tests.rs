@@ -62,6 +62,7 @@ fn with_all(
         parameters: &Default::default(),
         module: &Err(ModuleProblem::NotShipped("15".to_owned())),
         settings: &settings(CONFIGURATION),
+        writes: &settings(CONFIGURATION).writes,
         tls: &TlsFiles::below(Path::new("/var/lib/pgaa")),
         kind: &LayoutKind::Debian {
             version: "15".to_owned(),

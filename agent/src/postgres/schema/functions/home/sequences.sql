@@ -3,7 +3,7 @@
 -- The last values, as a JSON object. That of a sequence whose next value is set is the one before.
 CREATE OR REPLACE FUNCTION pgaa.sequence_values() RETURNS text LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
 SELECT coalesce(pg_catalog.json_object_agg(s.seqrelid::regclass::text, p.given) FILTER (WHERE p.given BETWEEN s.seqmin AND s.seqmax)::text, '{}')
-  FROM pgaa.user_sequences() AS s, pgaa.own_position(s, 0, false) AS p WHERE pgaa.shares_sequences()
+  FROM pgaa.user_sequences() AS s, pgaa.own_position(s, 0, false) AS p WHERE pgaa.has_one_writer()
 $function$;
 
 -- The same for each node that is no member any more, by the positions that came with its transactions. That includes a member's
@@ -74,7 +74,7 @@ DECLARE
     size numeric;
     wanted numeric;
 BEGIN
-    IF NOT pgaa.shares_sequences() THEN
+    IF NOT pgaa.may_lift_ranges() THEN
         RETURN;
     END IF;
     PERFORM pgaa.lift_ranges();

@@ -3,11 +3,15 @@
 -- A new home calls it before it takes writes. Older members lack the table.
 CREATE OR REPLACE FUNCTION pgaa.begin_term() RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
-    IF NOT pgaa.shares_sequences() OR pgaa.has_older_module() THEN
+    IF NOT pgaa.has_one_writer() THEN
         RETURN;
     END IF;
     LOCK pgaa.home_term IN EXCLUSIVE MODE;
-    IF EXISTS (SELECT FROM pgaa.displaced_commit) THEN
+    -- The entries that have ended an earlier term: see home/mode.sql.
+    DELETE FROM pgaa.home_term AS t WHERE t.node < 0;
+    IF pgaa.has_older_module() THEN
+        RETURN;
+    ELSIF EXISTS (SELECT FROM pgaa.displaced_commit) THEN
         RAISE EXCEPTION 'this node has a part of a late commit';
     END IF;
     INSERT INTO pgaa.home_term VALUES (pgaa.own_number(), (pgaa.enter_home_phase(0, 9, 0))[1], pg_catalog.clock_timestamp())
@@ -35,7 +39,7 @@ CREATE OR REPLACE FUNCTION pgaa.latest_home(OUT origin oid, OUT began_at timesta
 DECLARE
     latest pgaa.home_term;
 BEGIN
-    latest := (SELECT t FROM pgaa.home_term AS t ORDER BY t.term DESC LIMIT 1);
+    latest := (SELECT t FROM pgaa.home_term AS t ORDER BY t.term DESC, t.node LIMIT 1);
     origin := pgaa.origin_of(latest.node);
     began_at := latest.began_at;
 END
