@@ -47,6 +47,7 @@ pub use replication::edges::{RetiredOrigin, Slot, Subscription};
 pub use replication::streams::ApplyWorker;
 pub use rows::compare::ComparedTable;
 pub use rows::deletes::Deletes;
+pub use rows::departure::QueueCursor;
 pub use rows::hash_cursor::HashCursor;
 pub use rows::incidents::{Incident, IncidentCount, Remedy, WithdrawnChange};
 pub use rows::keyless::TablePart;

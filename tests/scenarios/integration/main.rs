@@ -14,6 +14,7 @@ mod container;
 mod crashes;
 mod deferrable;
 mod demo;
+mod departure;
 mod django;
 mod durability;
 mod every_backend;

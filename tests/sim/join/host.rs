@@ -488,6 +488,12 @@ impl JoinHost for Joiner {
         Ok(confirmed.filter(|_| !anew))
     }
 
+    // The rows of these stories never conflict.
+    async fn judge_conflicts(&self) -> JoinResult<()> {
+        self.busy(STATEMENT).await;
+        self.server(|_| ())
+    }
+
     fn export_disk(&self) -> JoinResult<ExportDisk> {
         Ok(ExportDisk {
             directory: String::new(),

@@ -347,6 +347,7 @@ impl World {
             bulk_deleted_us: None,
             ordered: suspect.ordered_us.is_some(),
             skipped_us: suspect.skipped_us,
+            ..RowState::default()
         }
     }
 

@@ -437,6 +437,8 @@ pub trait JoinHost: Sync {
         &self,
         member: &OtherMember,
     ) -> impl Future<Output = JoinResult<Option<Lsn>>> + Send;
+    /// Has the conflicts judged that need this node's rows or deletes. All its changes have arrived.
+    fn judge_conflicts(&self) -> impl Future<Output = JoinResult<()>> + Send;
     /// Measures the file system that would take an export.
     fn export_disk(&self) -> JoinResult<ExportDisk>;
     /// Exports what the own database holds, to a file that status names.

@@ -1,6 +1,6 @@
 //! Turns a member with a gap into a joiner. It takes the leases, blocks client connections, and first proves that all
-//! other members have its rows on disk. What it held is exported before. Until [`prepare_resync`] ends nothing is
-//! discarded, and a failure restores the node's previous state.
+//! other members have its rows on disk. Then its conflicts are judged, and what it held is exported. Until
+//! [`prepare_resync`] ends nothing is discarded, and a failure restores the node's previous state.
 //!
 //! A member whose schema has diverged goes the same way. What the others refuse of it is exported instead.
 
@@ -80,6 +80,7 @@ pub(super) async fn prepare_resync<H: JoinHost>(
     host.reached("drained").await;
     preflight::try_structure(host, &source).await?;
     held.announce_newer(host, MemberStep::AllowSchema).await?;
+    host.judge_conflicts().await?;
     host.export().await?;
     if let Some(member) = refusing.first() {
         host.export_unsent(member).await?;

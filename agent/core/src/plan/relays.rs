@@ -11,6 +11,7 @@ use crate::ids::{NodeId, pglogical_node_name};
 use crate::observed::{Link, Route, SubscriptionFacts};
 use crate::plan::action::Action;
 use crate::replication::relay::{self, Relay, STILL, Stream, Streams, Supply, Wait};
+use crate::schema::order::Diverged;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -118,8 +119,10 @@ impl<'a> Inbound<'a> {
             match through.filter(|(relay, _)| relay.authors.contains(provider)) {
                 Some((_, peer)) => Some(Route::Relayed(peer.clone())),
                 None if spools::is_closed(&self.view, *provider, facts) => Some(Route::Closed),
-                // One of the two is resynchronised, which needs the other edges to replicate.
-                None => diverged_end(self.view.inputs, record?).map(|_| Route::Refused),
+                // The provider is resynchronised, which needs the other edges to replicate. If this node is the one
+                // to be emptied, it may still have applications, and keeps the order until it drops its subscriptions.
+                None => (diverged_end(self.view.inputs, record?) == Some(Diverged::Provider))
+                    .then_some(Route::Refused),
             }
         };
         let routes = self.subscriptions.iter();

@@ -2,6 +2,7 @@
 
 use super::changing::find_missed;
 use super::claims::Claim;
+use super::departing::hide_stale_rows;
 use super::repair::{DivergentRow, repair_all};
 use super::rule::{
     Reason, RowResolution, depends_on_deletes, from_healthy_node, resolve_by_node, resolve_row,
@@ -503,14 +504,15 @@ async fn read_batch<H: Rows>(
         Deletes::Required => Either::Left(host.read_states(node, table, batch)),
         Deletes::Optional => Either::Right(host.read_versions(node, table, batch)),
     };
-    let all = try_join_all(nodes.into_iter().map(read)).await?;
+    let all = try_join_all(nodes.iter().copied().map(read)).await?;
     let moments: Vec<ReadTime> = all.iter().map(|(moment, _)| *moment).collect();
     let one = |(index, key): (usize, &Key)| {
         let seen = all.iter().map(|(_, states)| states.get(index).copied());
         let seen: Option<Vec<RowState>> = seen.collect();
-        let states = seen.ok_or_else(|| {
+        let mut states = seen.ok_or_else(|| {
             ComparisonFailure("a node answered for fewer rows than requested".to_owned())
         })?;
+        hide_stale_rows(&nodes, &mut states);
         Ok((key.clone(), (moments.clone(), states)))
     };
     batch.iter().enumerate().map(one).collect()

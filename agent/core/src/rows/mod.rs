@@ -12,6 +12,7 @@ mod claims;
 mod collision;
 mod collision_rule;
 mod decoded;
+mod departing;
 pub mod incident;
 mod lockstep;
 mod overdue;
@@ -30,6 +31,7 @@ pub use check::{
 pub use claims::{Claim, CollisionClaims};
 pub use collision_rule::{key_of, wins_collision};
 pub use decoded::{DecodedChange, DecodedRow, decode_removal, decode_write};
+pub use departing::rows_that_need_me;
 pub use overdue::OverdueRepairs;
 pub use races::{DeleteWatch, MeshProgress, WalStep};
 pub use referrers::Referrers;
@@ -86,6 +88,11 @@ pub struct RowState {
     /// When the newest change of it was committed that this node has skipped; microseconds. Of a version
     /// that is no newer this node doesn't know whether it was changed or deleted later.
     pub skipped_us: Option<i64>,
+    /// Is this node about to be emptied, or to leave? It may lack changes, so only its own writes count. The node that
+    /// checks sets this and the next.
+    pub is_departing: bool,
+    /// For such a node: is the table merged?
+    pub is_merged: bool,
 }
 
 /// Why a row goes that another one has the unique value of; for the list of repairs.

@@ -249,7 +249,8 @@ fn repairs_for_node(
             .behind
             .as_ref()
             .is_none_or(|behind| behind.contains(&index));
-        let held = one.states.get(index).filter(|_| is_wanted)?.row;
+        let state = one.states.get(index);
+        let held = state.filter(|it| is_wanted && it.is_compared())?.row;
         let right = match one.winner() {
             Some((_, version)) if held.map(|row| row.hash) == Some(version.hash) => return None,
             Some(_) => Some(values.get(&one.key)?.clone()),

@@ -141,8 +141,8 @@ fn best_copy(nodes: &[NodeId], states: &[RowState], index: usize) -> usize {
 }
 
 fn resolve_by_versions(nodes: &[NodeId], states: &[RowState]) -> RowResolution {
-    let hashes = states.iter().map(|one| one.row.map(|row| row.hash));
-    let hashes: Vec<_> = hashes.collect();
+    let compared = states.iter().filter(|one| one.is_compared());
+    let hashes: Vec<_> = compared.map(|one| one.row.map(|row| row.hash)).collect();
     let equal = hashes.windows(2).all(|pair| pair[0] == pair[1]);
     // Even a row that is equal everywhere may be deleted: it may have reached all others after the delete, and was gone
     // at its author alone.
@@ -157,10 +157,8 @@ fn resolve_by_versions(nodes: &[NodeId], states: &[RowState]) -> RowResolution {
         .filter(|(stamp, _)| at_author(nodes, states, *stamp))
         .collect();
     if equal {
-        // The nodes that should have deleted it may have skipped that, and it came late to the one that did.
-        let skipped = live.is_empty() && states.iter().any(RowState::has_skipped_delete);
-        let newest = known.iter().max().filter(|_| skipped);
-        return if newest.is_some_and(|(stamp, _)| deleted_later(nodes, states, *stamp)) {
+        let newest = known.iter().max().filter(|_| live.is_empty());
+        return if newest.is_some_and(|(stamp, _)| has_outlived_delete(nodes, states, *stamp)) {
             RowResolution::Goes(Reason::DeletedLater)
         } else {
             RowResolution::Equal
@@ -182,6 +180,27 @@ fn resolve_by_versions(nodes: &[NodeId], states: &[RowState]) -> RowResolution {
         }
         None => resolve_without_authors(nodes, states),
     }
+}
+
+/// Is a version that all nodes hold older than a delete which has not removed it anywhere?
+fn has_outlived_delete(nodes: &[NodeId], states: &[RowState], version: Stamp) -> bool {
+    // The nodes that should have deleted it may have skipped that, and it came late to the one that did.
+    if states.iter().any(RowState::has_skipped_delete) {
+        return deleted_later(nodes, states, version);
+    }
+    let held = || nodes.iter().zip(states);
+    // An author that is emptied never gets the delete, and has a copy of the row afterwards.
+    let is_emptied = held().any(|(node, one)| {
+        *node == version.author
+            && (one.is_departing || one.row.is_some_and(|row| row.stamp.is_none()))
+    });
+    // The others have applied the deletes of such a node, or have withdrawn them. But a repair may not have known them.
+    let is_restored = held().any(|(_, one)| one.row.is_some_and(|row| row.repaired));
+    let counts = |node: &NodeId, one: &RowState| match one.is_departing {
+        true => is_restored,
+        false => is_emptied && *node != version.author,
+    };
+    held().any(|(node, one)| counts(node, one) && one.has_deleted_after(*node, version))
 }
 
 /// The versions whose author is known and still here, and where they are held.
@@ -214,15 +233,18 @@ fn author_is_gone(nodes: &[NodeId], states: &[RowState]) -> Option<RowResolution
 
 /// Has a node deleted the row after this version was written?
 pub(super) fn deleted_later(nodes: &[NodeId], states: &[RowState], version: Stamp) -> bool {
-    nodes.iter().zip(states).any(|(node, one)| {
-        one.deleted_us
-            .is_some_and(|at_us| (at_us, *node) > (version.at_us, version.author))
-    })
+    let mut held = nodes.iter().zip(states);
+    held.any(|(node, one)| one.has_deleted_after(*node, version))
 }
 
 impl RowState {
+    pub(super) fn has_deleted_after(&self, node: NodeId, version: Stamp) -> bool {
+        self.deleted_us
+            .is_some_and(|at_us| (at_us, node) > (version.at_us, version.author))
+    }
+
     /// Has this node skipped a change of the row that was committed after this version, or with it?
-    fn has_skipped_after(&self, version: Stamp) -> bool {
+    pub(super) fn has_skipped_after(&self, version: Stamp) -> bool {
         self.skipped_us
             .is_some_and(|skipped| skipped >= version.at_us)
     }
@@ -247,6 +269,7 @@ pub(super) fn at_author(nodes: &[NodeId], states: &[RowState], stamp: Stamp) -> 
         *node == stamp.author
             && native.and_then(|row| row.stamp) == Some(stamp)
             && !one.has_skipped_after(stamp)
+            && !one.is_departing
     })
 }
 
@@ -273,7 +296,8 @@ fn none_is_live(
     {
         return RowResolution::Goes(Reason::DeletedLater);
     }
-    if gone_there && states.iter().any(|one| one.deletes_unknown_after(newest)) {
+    let may_be_gone = gone_there || states.get(index).is_some_and(|one| one.is_departing);
+    if may_be_gone && states.iter().any(|one| one.deletes_unknown_after(newest)) {
         return RowResolution::Stays(index, Reason::DeletesUnknown);
     }
     RowResolution::Stays(index, Reason::DeletedEarlier)
@@ -281,7 +305,7 @@ fn none_is_live(
 
 /// The majority decides. But its lack of a row is no evidence of a delete: a damaged page looks the same.
 fn resolve_without_authors(nodes: &[NodeId], states: &[RowState]) -> RowResolution {
-    if let Some(index) = most_common(nodes, states, |_| true) {
+    if let Some(index) = most_common(nodes, states, RowState::is_compared) {
         return RowResolution::Stays(index, Reason::Majority);
     }
     let is_deleted = states.iter().any(|one| one.deleted_us.is_some());

@@ -598,3 +598,74 @@ fn a_damaged_node_is_no_source() {
     );
     assert_eq!(rule::from_healthy_node(from(1), &states, &[1]), None);
 }
+
+/// The third node is about to be emptied.
+fn resolve_with_departing(staying: [RowState; 2], departing: RowState) -> RowResolution {
+    let departing = RowState {
+        is_departing: true,
+        ..departing
+    };
+    let mut states = [staying[0], staying[1], departing];
+    departing::hide_stale_rows(&nodes(), &mut states);
+    resolve_row(&nodes(), &states)
+}
+
+#[test]
+fn of_a_departing_node_only_a_discarded_last_write_counts() {
+    let (own, resolve) = (row(1, Some(stamp(5, 3))), resolve_with_departing);
+    let stays = RowResolution::Stays(2, Reason::DeletedEarlier);
+    assert_eq!(resolve([deleted(4, none()), none()], own), stays);
+    let refused = RowState {
+        skipped_us: Some(5),
+        ..none()
+    };
+    assert_eq!(resolve([refused, refused], own), stays);
+    let bulk = RowState {
+        deletes_since_us: Some(6),
+        ..none()
+    };
+    let doubtful = RowResolution::Stays(2, Reason::DeletesUnknown);
+    assert_eq!(resolve([bulk, none()], own), doubtful);
+
+    let merged = RowState {
+        is_merged: true,
+        ..own
+    };
+    let (newer, summed) = (row(2, Some(stamp(6, 1))), row(2, Some(stamp(5, 3))));
+    for (staying, departing) in [
+        ([deleted(6, none()), none()], own),
+        ([none(), none()], own),
+        ([newer, newer], own),
+        ([newer, newer], none()),
+        ([summed, summed], merged),
+        ([deleted(4, none()), none()], merged),
+        ([deleted(4, none()), none()], row(1, Some(stamp(5, 2)))),
+    ] {
+        assert_eq!(resolve(staying, departing), RowResolution::Equal);
+    }
+}
+
+#[test]
+fn a_later_delete_removes_the_row_of_an_emptied_author() {
+    let (held, goes) = (
+        row(1, Some(stamp(5, 3))),
+        RowResolution::Goes(Reason::DeletedLater),
+    );
+    assert_eq!(resolve_with_departing([deleted(6, held), held], held), goes);
+    let copy = row(1, None);
+    assert_eq!(resolve_row(&nodes(), &[deleted(6, held), held, copy]), goes);
+    // The others have withdrawn or refused its own delete.
+    let equal = RowResolution::Equal;
+    assert_eq!(
+        resolve_row(&nodes(), &[held, held, deleted(6, copy)]),
+        equal
+    );
+    assert_eq!(
+        resolve_with_departing([held, held], deleted(6, none())),
+        equal
+    );
+    assert_eq!(
+        resolve_with_departing([held, none()], deleted(6, none())),
+        goes
+    );
+}

@@ -1,6 +1,7 @@
 //! Gives the protocol in `pgaa_core::join` this node's server, its clock, and the other members' agents. Makes no choices.
 
 use super::{Joiner, copy, join_failure, read_server_facts, replacement, resync};
+use crate::daemon::rows::check::{Departure, judge_before_departure};
 use crate::daemon::schema::{failed_statement, order};
 use crate::events::EventKind;
 use crate::peer::PeerError;
@@ -486,13 +487,18 @@ impl JoinHost for Joiner<'_> {
         resync::export_disk(self.0).map_err(join_failure)
     }
 
-    async fn export(&self) -> JoinResult<()> {
-        resync::export_database(self.0)
+    async fn judge_conflicts(&self) -> JoinResult<()> {
+        let node = &self.0.for_schema;
+        failed_statement::keep_discarded(node)
             .await
             .map_err(join_failure)?;
-        failed_statement::keep_discarded(&self.0.for_schema)
+        judge_before_departure(&node.for_rows, Departure::Resync)
             .await
             .map_err(join_failure)
+    }
+
+    async fn export(&self) -> JoinResult<()> {
+        resync::export_database(self.0).await.map_err(join_failure)
     }
 
     async fn export_unsent(&self, member: &OtherMember) -> JoinResult<()> {

@@ -1,11 +1,12 @@
 //! The extra steps of a resynchronisation: stop the applications, confirm that others have this node's changes, and
 //! export its data.
 
+use crate::daemon::local::providers::own_server;
 use crate::daemon::local::server_conf::set_gate;
 use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::context::JoinContext;
 use crate::events::EventKind;
-use crate::postgres::{Gate, Source};
+use crate::postgres::Gate;
 use anyhow::{Context, bail};
 use pgaa_core::cluster::lifecycle::Stage;
 use pgaa_core::cluster::record::JoinPhase;
@@ -220,11 +221,6 @@ fn export_directory(node: &AgentState) -> anyhow::Result<PathBuf> {
     let made = std::fs::create_dir_all(&directory);
     made.with_context(|| format!("{} can't be created", directory.display()))?;
     Ok(directory)
-}
-
-pub(super) fn own_server(node: &AgentState) -> anyhow::Result<Source> {
-    let local = node.postgres.replication.local_conninfo()?;
-    Ok(Source::new(&node.settings, local.clone(), local))
 }
 
 /// Gives a complete export its name.

@@ -40,6 +40,12 @@ pub fn member_server(node: &AgentState, member: NodeId) -> anyhow::Result<Source
     ))
 }
 
+/// This node's server, reached like that of a member.
+pub fn own_server(node: &AgentState) -> anyhow::Result<Source> {
+    let local = node.postgres.replication.local_conninfo()?;
+    Ok(Source::new(&node.settings, local.clone(), local))
+}
+
 /// An edge that ends here.
 pub struct Edge {
     /// The subscription, here.

@@ -7,6 +7,8 @@ use crate::daemon::state::context::RowsContext;
 use crate::peer::{CheckAnswer, CompareAnswer, RowCheckRequest, TableCompareRequest};
 use futures_util::future::try_join_all;
 use pgaa_core::cluster::reachability::Reach;
+use pgaa_core::cluster::record::NodeRecord;
+use pgaa_core::cluster::roster::Roster;
 use pgaa_core::cluster::state::NodeState;
 use pgaa_core::ids::NodeId;
 use pgaa_core::verify::ComparisonFailure;
@@ -35,10 +37,28 @@ struct Member {
     is_damaged: bool,
 }
 
+impl Member {
+    fn of(record: &NodeRecord) -> Member {
+        Member {
+            node: record.node,
+            name: record.name.to_string(),
+            address: record.endpoints.grpc,
+            is_damaged: record.is_damaged(),
+        }
+    }
+}
+
+/// Does a member refuse the changes of this one? No comparison fence would pass then.
+pub fn is_refused(roster: &Roster, node: NodeId) -> bool {
+    roster.records.values().any(|other| other.refuses(node))
+}
+
 /// Members that are ready, or leave, and answer; this node first.
 pub struct Participants<'a> {
     node: &'a Arc<RowsContext>,
     members: Vec<Member>,
+    /// The members that answer, and are about to be emptied. Their changes reach all others, but they may lack theirs.
+    departing: Vec<Member>,
     silent: BTreeSet<NodeId>,
     chosen: Option<usize>,
     /// How many fences have begun.
@@ -52,37 +72,49 @@ pub struct Participants<'a> {
 impl<'a> Participants<'a> {
     /// Returns the members that can take part, and why the others can't.
     pub fn gather(node: &'a Arc<RowsContext>) -> (Participants<'a>, Vec<String>) {
-        let (mut members, mut left_out) = (Vec::new(), Vec::new());
-        let Some(roster) = node.cluster.roster() else {
-            left_out.push("this node is in no cluster yet".to_owned());
-            return (
-                Participants {
-                    node,
-                    members,
-                    silent: BTreeSet::new(),
-                    chosen: None,
-                    fences_begun: AtomicU64::new(0),
-                    fence_passed: Mutex::new(0),
-                    is_congested: AtomicBool::new(false),
-                },
-                left_out,
-            );
+        Participants::gather_with(node, None)
+    }
+
+    /// The participants for a node that is about to be emptied, or to leave.
+    pub fn gather_as_departing(node: &'a Arc<RowsContext>) -> Participants<'a> {
+        Participants::gather_with(node, Some(node.id())).0
+    }
+
+    fn gather_with(
+        node: &'a Arc<RowsContext>,
+        departing: Option<NodeId>,
+    ) -> (Participants<'a>, Vec<String>) {
+        let mut found = Participants {
+            node,
+            members: Vec::new(),
+            departing: Vec::new(),
+            silent: BTreeSet::new(),
+            chosen: None,
+            fences_begun: AtomicU64::new(0),
+            fence_passed: Mutex::new(0),
+            is_congested: AtomicBool::new(false),
         };
-        let reach = node.cluster.reach(node.clocks.mono());
+        let Some(roster) = node.cluster.roster() else {
+            return (found, vec!["this node is in no cluster yet".to_owned()]);
+        };
+        let (reach, mut left_out) = (node.cluster.reach(node.clocks.mono()), Vec::new());
         for record in roster.records.values() {
-            let name = record.name.to_string();
+            let name = &record.name;
             let up = record.node == node.id() || reach.get(&record.node) == Some(&Reach::Up);
-            if !matches!(record.state, NodeState::Ready | NodeState::Leaving) {
+            let is_member = matches!(record.state, NodeState::Ready | NodeState::Leaving);
+            let is_departing = Some(record.node) == departing
+                || record.state == NodeState::Resyncing && !is_refused(&roster, record.node);
+            if !is_member {
                 left_out.push(format!("{name} is {}", record.state.label()));
             } else if !up {
                 left_out.push(format!("{name} does not answer; see: pgaa-agent node list"));
-            } else {
-                members.push(Member {
-                    node: record.node,
-                    name,
-                    address: record.endpoints.grpc,
-                    is_damaged: record.is_damaged(),
-                });
+            }
+            if up && is_departing {
+                found.departing.push(Member::of(record));
+            } else if up && is_member {
+                found.members.push(Member::of(record));
+            } else if is_departing || record.is_compared() {
+                found.silent.insert(record.node);
             }
         }
         // A founding member that was never there has no record.
@@ -92,27 +124,9 @@ impl<'a> Participants<'a> {
             let name = roster.name_of(node);
             format!("{name} has never answered; see: pgaa-agent node list")
         }));
-        members.sort_by_key(|member| (member.node != node.id(), member.name.clone()));
-        let compared = roster
-            .records
-            .values()
-            .filter(|record| record.is_compared());
-        let silent = compared
-            .map(|record| record.node)
-            .filter(|other| members.iter().all(|member| member.node != *other))
-            .collect();
-        (
-            Participants {
-                node,
-                members,
-                silent,
-                chosen: None,
-                fences_begun: AtomicU64::new(0),
-                fence_passed: Mutex::new(0),
-                is_congested: AtomicBool::new(false),
-            },
-            left_out,
-        )
+        let order = |member: &Member| (member.node != node.id(), member.name.clone());
+        found.members.sort_by_key(order);
+        (found, left_out)
     }
 
     /// Declares the member with this name right in all repairs.
@@ -125,9 +139,9 @@ impl<'a> Participants<'a> {
         self.chosen
     }
 
-    /// The indexes of those that have read damaged pages.
+    /// The indexes of those that have read damaged pages. The departing ones follow the others.
     pub fn damaged(&self) -> Vec<usize> {
-        let members = self.members.iter().enumerate();
+        let members = self.members.iter().chain(&self.departing).enumerate();
         members
             .filter_map(|(index, it)| it.is_damaged.then_some(index))
             .collect()
@@ -148,13 +162,23 @@ impl<'a> Participants<'a> {
         self.node.id()
     }
 
-    /// Is this a member whose rows don't count?
-    pub fn is_absent(&self, other: NodeId) -> bool {
-        if self.silent.contains(&other) || self.members.iter().any(|member| member.node == other) {
-            return false;
-        }
-        let members = self.node.cluster.with_roster(|roster| roster.members());
-        members.is_some_and(|members| members.contains(&other))
+    /// The IDs of the members that take part only in the row check, with their own writes.
+    pub fn departing(&self) -> Vec<NodeId> {
+        self.departing.iter().map(|member| member.node).collect()
+    }
+
+    /// The members that a repair doesn't reach, and that may return with their rows.
+    pub fn absent(&self) -> BTreeSet<NodeId> {
+        self.silent
+            .iter()
+            .copied()
+            .chain(self.departing())
+            .collect()
+    }
+
+    fn find(&self, of: NodeId) -> Option<&Member> {
+        let mut all = self.members.iter().chain(&self.departing);
+        all.find(|member| member.node == of)
     }
 
     /// The participants' IDs.
@@ -170,13 +194,12 @@ impl<'a> Participants<'a> {
 
     /// The name of one of them.
     pub fn name(&self, of: NodeId) -> String {
-        let found = self.members.iter().find(|member| member.node == of);
-        found.map_or_else(|| of.short(), |member| member.name.clone())
+        self.find(of)
+            .map_or_else(|| of.short(), |member| member.name.clone())
     }
 
     fn address(&self, of: NodeId) -> anyhow::Result<SocketAddr> {
-        let found = self.members.iter().find(|member| member.node == of);
-        let address = found.map(|member| member.address);
+        let address = self.find(of).map(|member| member.address);
         address.ok_or_else(|| anyhow::anyhow!("it is not a member"))
     }
 
@@ -247,7 +270,10 @@ impl<'a> Participants<'a> {
         self.is_congested.swap(false, Ordering::Relaxed)
     }
 
-    async fn write_heartbeats(&self) -> Result<BTreeMap<NodeId, u64>, ComparisonFailure> {
+    async fn write_heartbeats(
+        &self,
+        authors: &[NodeId],
+    ) -> Result<BTreeMap<NodeId, u64>, ComparisonFailure> {
         let beat = async |of: NodeId| {
             let CompareAnswer::Beat(number) =
                 self.compare(of, "", TableCompareRequest::Beat).await?
@@ -256,7 +282,7 @@ impl<'a> Participants<'a> {
             };
             Ok((of, number))
         };
-        let beats = self.members.iter().map(|member| beat(member.node));
+        let beats = authors.iter().map(|author| beat(*author));
         Ok(try_join_all(beats).await?.into_iter().collect())
     }
 
@@ -288,14 +314,16 @@ impl<'a> Participants<'a> {
         let mut passed = self.fence_passed.lock().await;
         if *passed <= too_early {
             let number = self.fences_begun.fetch_add(1, Ordering::SeqCst) + 1;
-            self.pass_fence().await?;
+            self.await_changes_of(&[self.nodes(), self.departing()].concat())
+                .await?;
             *passed = number;
         }
         Ok(())
     }
 
-    async fn pass_fence(&self) -> Result<(), ComparisonFailure> {
-        let beats = self.write_heartbeats().await?;
+    /// Returns when everything that these have committed has arrived on all but the departing ones.
+    pub async fn await_changes_of(&self, authors: &[NodeId]) -> Result<(), ComparisonFailure> {
+        let beats = self.write_heartbeats(authors).await?;
         let mut silence = pgaa_core::deadline::Silence::default();
         while let Some(mark @ (at, from, _)) = self.first_lacking(&beats).await? {
             if silence.observe(mark, false, self.node.clocks.mono()) > FENCE_MAX {
@@ -307,15 +335,21 @@ impl<'a> Participants<'a> {
                     self.name(at)
                 )));
             }
-            if Participants::gather(self.node)
-                .0
+            let now = Participants::gather(self.node).0;
+            if now
                 .silent
                 .iter()
-                .any(|silent| beats.contains_key(silent))
+                .any(|it| beats.contains_key(it) || *it == at)
             {
                 return Err(ComparisonFailure(
                     "a member has stopped answering; see pgaa-agent node list".to_owned(),
                 ));
+            }
+            if now.departing().contains(&at) {
+                return Err(ComparisonFailure(format!(
+                    "{} is resynchronising",
+                    self.name(at)
+                )));
             }
             sleep(FENCE_POLL).await;
         }

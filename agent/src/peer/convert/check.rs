@@ -279,6 +279,7 @@ fn decode_row_state(row: wire::SeenRow) -> Decoded<RowState> {
         bulk_deleted_us: row.bulk_deleted_us,
         ordered: row.ordered,
         skipped_us: row.skipped_us,
+        ..RowState::default()
     })
 }
 

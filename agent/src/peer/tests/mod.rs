@@ -489,6 +489,7 @@ fn seen() -> RowState {
         bulk_deleted_us: Some(3),
         ordered: true,
         skipped_us: Some(i64::MIN),
+        ..RowState::default()
     }
 }
 

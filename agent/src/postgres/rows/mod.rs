@@ -3,6 +3,7 @@
 pub mod compare;
 pub(super) mod deletes;
 pub mod deparsed;
+pub(super) mod departure;
 pub(super) mod digests;
 pub(super) mod foreign_keys;
 pub(super) mod hash_cursor;

@@ -4,6 +4,7 @@ use crate::postgres::client::error::SqlError;
 use crate::postgres::client::session::{Session, column, scalar, sql};
 use pgaa_core::verify::Key;
 use std::collections::BTreeMap;
+use tokio_postgres::Row;
 
 /// A table's queries, which `sql/table_queries.sql` documents.
 #[derive(Clone)]
@@ -41,6 +42,9 @@ type KnownQueries = BTreeMap<String, (String, Queries)>;
 
 /// The maximum number of cached tables.
 const KNOWN_MAX: usize = 32;
+
+/// The keys of one statement. PostgreSQL finds an element of a `text[]` by reading all before it.
+pub(super) const KEYS_AT_ONCE: usize = 500;
 
 /// The name under which large objects are compared.
 pub const LARGE_OBJECTS: &str = "pg_catalog.pg_largeobject";
@@ -165,8 +169,6 @@ pub(in crate::postgres) async fn canonical_keys(
     queries: &Queries,
     keys: &[Key],
 ) -> Result<Vec<Key>, SqlError> {
-    // PostgreSQL finds an element of a text[] by reading all before it.
-    const KEYS_AT_ONCE: usize = 500;
     let mut found: Vec<Key> = Vec::with_capacity(keys.len());
     for keys in keys.chunks(KEYS_AT_ONCE) {
         let flat: Vec<&String> = keys.iter().flatten().collect();
@@ -184,4 +186,25 @@ pub(in crate::postgres) async fn canonical_keys(
             "a key has another number of columns".to_owned(),
         ))
     }
+}
+
+/// Runs a query that returns a row for each key. A key that is no value of its type has none. All keys must have as many
+/// columns as the table's.
+pub(super) async fn query_readable_keys(
+    session: &Session,
+    query: &str,
+    keys: &[Key],
+) -> Result<Vec<Option<Row>>, SqlError> {
+    let mut parts: Vec<&[Key]> = keys.chunks(KEYS_AT_ONCE).rev().collect();
+    let mut found = Vec::with_capacity(keys.len());
+    while let Some(part) = parts.pop() {
+        let flat: Vec<&String> = part.iter().flatten().collect();
+        match session.query_with(WHAT, query, &[&flat]).await {
+            Ok(rows) => found.extend(rows.into_iter().map(Some)),
+            Err(error) if !error.is_refused() => return Err(error),
+            Err(_) if part.len() == 1 => found.push(None),
+            Err(_) => parts.extend(part.chunks(part.len().div_ceil(2)).rev()),
+        }
+    }
+    Ok(found)
 }

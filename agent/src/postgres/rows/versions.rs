@@ -125,6 +125,7 @@ impl Rows {
                 }),
                 ordered: deleted.ordered,
                 skipped_us: deleted.skipped_us,
+                ..RowState::default()
             }
         });
         Ok((seen.collect(), named))
@@ -154,6 +155,12 @@ impl Rows {
         let session = self.pool.take(Purpose::Compare).await?;
         let queries = table_queries(&session, table).await?;
         Ok(queries.columns)
+    }
+
+    /// Has the table counters, or is it merged by columns?
+    pub async fn is_merged(&self, table: &str) -> Result<bool, SqlError> {
+        let (session, sql) = (self.pool.pooled(Purpose::Compare), sql!("table_merged"));
+        Ok(session.optional_row(&sql, &[&table]).await?.is_some())
     }
 
     /// The tables that are compared, each with the columns of its primary key.

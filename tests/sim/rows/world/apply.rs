@@ -69,6 +69,9 @@ impl World {
         if stamp.at_us >= self.nodes[to].rows[&rival].stamp.at_us {
             self.nodes[to].rows.remove(&rival);
             self.put(to, key, new);
+        } else {
+            let suspect = self.nodes[to].suspects.entry(key.clone()).or_default();
+            suspect.skipped_us = suspect.skipped_us.max(Some(stamp.at_us));
         }
         Ok(())
     }

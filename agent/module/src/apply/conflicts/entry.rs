@@ -52,6 +52,8 @@ pub struct RowConflict<'a> {
     pub index: Option<&'a [u8]>,
     /// Has an insert met a row with another key?
     pub collides: bool,
+    /// Is that insert left to the row check, instead of being merged?
+    pub is_refused: bool,
 }
 
 pub fn for_conflict(meeting: &RowConflict<'_>) -> Json {
@@ -64,9 +66,19 @@ pub fn for_conflict(meeting: &RowConflict<'_>) -> Json {
     // The update that was discarded may have had large values that this node's version lacks.
     let skipped = (!verdict.applies && meeting.action == Action::Update)
         .then_some(worker::remote_commit().at);
-    let rows = [Some(&here), there.as_ref()].into_iter().flatten();
-    let queued =
-        rows.map(|row| queued_key_json(&shape.quoted, key_json(&shape, row), skipped, None));
+    let refused = meeting.is_refused.then_some(worker::remote_commit().at);
+    let rows = [
+        (Some(&here), skipped),
+        (there.as_ref(), skipped.or(refused)),
+    ];
+    let queued = rows.into_iter().filter_map(|(row, skipped)| {
+        Some(queued_key_json(
+            &shape.quoted,
+            key_json(&shape, row?),
+            skipped,
+            None,
+        ))
+    });
     let mut fields = [table_fields(&shape), author_fields()].concat();
     if verdict.is_queued {
         fields.push(("suspects", json::array(queued)));

@@ -284,6 +284,7 @@ impl<'a> Merger<'a> {
             remote,
             index: None,
             collides: false,
+            is_refused: false,
         });
     }
 

@@ -58,6 +58,7 @@ pub fn resolve_and_record(local: Row, remote: Option<Row>, index: Option<&[u8]>)
         remote,
         index,
         collides,
+        is_refused: collides,
     });
     if let (Action::Update, false, Age::Exact(commit)) = (action, verdict.is_recorded, age)
         && commit.origin != worker::remote_commit().origin

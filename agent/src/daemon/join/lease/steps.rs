@@ -1,6 +1,7 @@
 //! The steps that a member performs for the holder of its join lease. Each step may come twice.
 
 use crate::daemon::join;
+use crate::daemon::local::providers::own_server;
 use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::context::JoinContext;
 use crate::daemon::state::member_votes;
@@ -44,9 +45,7 @@ pub(super) async fn execute_step(
         MemberStep::DumpStructure { snapshot } => {
             // It changes nothing, and the lease must be renewed meanwhile.
             drop(held);
-            let archive = join::resync::own_server(node)?
-                .dump_structure(Some(&snapshot))
-                .await?;
+            let archive = own_server(node)?.dump_structure(Some(&snapshot)).await?;
             Ok(StepAnswer::Dump(archive))
         }
         MemberStep::AppliedPositions => {

@@ -62,7 +62,7 @@ impl Absences {
     pub(super) fn note_parking(&mut self, participants: &Participants<'_>) {
         self.parked_for
             .get_or_insert_default()
-            .extend(participants.silent());
+            .extend(participants.absent());
     }
 
     /// Queues the rows that a member's return or absence calls for. Returns whether there may be any.
@@ -74,7 +74,7 @@ impl Absences {
         let returned = self
             .parked_for
             .as_ref()
-            .is_none_or(|silent| !silent.is_subset(participants.silent()));
+            .is_none_or(|silent| !silent.is_subset(&participants.absent()));
         if returned {
             node.postgres.rows.unpark_keys().await?;
             self.parked_for = Some(BTreeSet::new());

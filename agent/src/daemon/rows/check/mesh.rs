@@ -20,16 +20,23 @@ pub struct MemberRows<'a> {
     agreed: Mutex<BTreeSet<String>>,
     attempt: TimedAttempt,
     first_reading: fn(Vec<Key>) -> RowCheckRequest,
+    departing: Vec<NodeId>,
 }
 
 impl<'a> MemberRows<'a> {
     /// Creates the state for one round, which compares the key of each table once.
     pub fn new(participants: &'a Participants<'a>) -> MemberRows<'a> {
+        let departing = participants.departing();
         MemberRows {
             participants,
             agreed: Mutex::default(),
             attempt: TimedAttempt::start("repairing rows", ORDER_MAX),
-            first_reading: RowCheckRequest::Versions,
+            // The deletes decide whether the row of a departing node counts.
+            first_reading: match departing.is_empty() {
+                true => RowCheckRequest::Versions,
+                false => RowCheckRequest::States,
+            },
+            departing,
         }
     }
 
@@ -37,6 +44,7 @@ impl<'a> MemberRows<'a> {
     pub fn for_differing_rows(participants: &'a Participants<'a>) -> MemberRows<'a> {
         MemberRows {
             first_reading: RowCheckRequest::States,
+            departing: Vec::new(),
             ..MemberRows::new(participants)
         }
     }
@@ -55,12 +63,13 @@ impl<'a> MemberRows<'a> {
         let CheckAnswer::States(at, mut states) = answer else {
             return Err(self.participants.unexpected_answer(of));
         };
-        // A row whose author isn't asked now (it is being resynchronized, or is excluded) may have been
-        // deleted there, so that author must not be treated as a removed member.
-        for row in states.iter_mut().filter_map(|one| one.row.as_mut()) {
-            row.stamp = row
-                .stamp
-                .filter(|stamp| !self.participants.is_absent(stamp.author));
+        if self.departing.contains(&of) {
+            let rows = &self.participants.node().postgres.rows;
+            let is_merged = rows.is_merged(table).await;
+            let is_merged = is_merged.map_err(|error| ComparisonFailure(error.to_string()))?;
+            for one in &mut states {
+                (one.is_departing, one.is_merged) = (true, is_merged);
+            }
         }
         if states.len() == keys.len() {
             Ok((at, states))
@@ -99,7 +108,7 @@ impl Rows for MemberRows<'_> {
     }
 
     fn nodes(&self) -> Vec<NodeId> {
-        self.participants.nodes()
+        [self.participants.nodes(), self.departing.clone()].concat()
     }
 
     async fn read_states(

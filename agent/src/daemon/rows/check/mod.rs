@@ -4,6 +4,7 @@
 
 mod absence;
 mod backlog;
+mod departure;
 mod large;
 mod manual;
 mod mesh;
@@ -12,6 +13,7 @@ mod pending;
 mod queue;
 mod whole_tables;
 
+pub use departure::{Departure, judge_before_departure};
 pub use manual::{explain_and_repair, repair_batch};
 pub use pending::ensure_repaired;
 pub use queue::queue_differing;
@@ -162,6 +164,7 @@ async fn check_queue_repeatedly(node: &Arc<RowsContext>) {
         failing: FailingTables::default(),
         overdue: OverdueRepairs::default(),
         absences: absence::Absences::default(),
+        is_judged_for_leave: false,
     };
     let mut failing = None;
     loop {
@@ -202,6 +205,8 @@ struct CheckState {
     absences: absence::Absences,
     failing: FailingTables,
     overdue: OverdueRepairs,
+    /// This node leaves, and no other member's queue needs it any more.
+    is_judged_for_leave: bool,
 }
 
 /// Since when the comparisons of these tables have failed. That is usual for a moment while one is dropped or changed.
@@ -264,6 +269,10 @@ async fn run_once(node: &Arc<RowsContext>, state: &mut CheckState) -> anyhow::Re
     state.may_have_queued |= lifecycle.stage == Stage::Ready && by_schedule(node).await?;
     if !(lifecycle.stage == Stage::Ready || leaves) {
         return Ok(rest);
+    }
+    if leaves && !state.is_judged_for_leave {
+        judge_before_departure(node, Departure::Leave).await?;
+        state.is_judged_for_leave = true;
     }
     let (participants, left_out) = Participants::gather(node);
     state.may_have_queued |= state.absences.queue_affected_rows(&participants).await?;
@@ -411,7 +420,7 @@ fn is_any_edge_down(node: &AgentState) -> bool {
 /// Takes rows out of the queue that are equal on all nodes of the circle.
 async fn dequeue_equal(participants: &Participants<'_>, equal: &[QueuedRow]) -> anyhow::Result<()> {
     let postgres = &participants.node().postgres;
-    if participants.silent().is_empty() {
+    if participants.absent().is_empty() {
         postgres.rows.settle_queued_keys(equal).await?
     } else {
         postgres.rows.park_keys(equal).await?

@@ -500,6 +500,7 @@ fn rows(note: &mut impl FnMut(&str, Vec<u8>)) {
         bulk_deleted_us: None,
         ordered: true,
         skipped_us: Some(10),
+        ..RowState::default()
     };
     for reported in [
         CheckAnswer::States(read_at, vec![state, RowState::default()]),

@@ -1,0 +1,71 @@
+//! A node that is about to be emptied, or to leave, in the row check: see `docs/design/row-check.md`.
+//!
+//! All its changes have reached the others, but it may lack theirs. So its rows are stale, except for its own versions
+//! that the others have discarded. Those, and the times of its deletes, exist nowhere else.
+
+use super::check::{ComparisonFailure, Rows, read_rows};
+use super::rule::{RowResolution, deleted_later, resolve_row};
+use super::{RowState, Stamp};
+use crate::ids::NodeId;
+use crate::verify::Key;
+use std::collections::BTreeMap;
+
+impl RowState {
+    /// Must this node hold the winning version?
+    pub(super) fn is_compared(&self) -> bool {
+        !self.is_departing || self.row.is_some()
+    }
+}
+
+/// Takes the stale rows of departing nodes out of a reading.
+pub(super) fn hide_stale_rows(nodes: &[NodeId], states: &mut [RowState]) {
+    for (index, node) in nodes.iter().enumerate() {
+        let Some(one) = states.get(index).filter(|one| one.is_departing) else {
+            continue;
+        };
+        let own = one.row.and_then(|row| row.stamp);
+        let counts = own.is_some_and(|stamp| {
+            stamp.author == *node && was_discarded(nodes, states, stamp, one.is_merged)
+        });
+        if let Some(one) = states.get_mut(index).filter(|_| !counts) {
+            (one.row, one.bulk_deleted_us) = (None, None);
+        }
+    }
+}
+
+/// Do the staying nodes lack this version although it is the last write? They must have had a reason to discard it.
+/// Otherwise they have applied it, and something that its author has missed has removed it, such as a `TRUNCATE`.
+fn was_discarded(nodes: &[NodeId], states: &[RowState], version: Stamp, is_merged: bool) -> bool {
+    let staying = || states.iter().filter(|one| !one.is_departing);
+    let is_newest = staying().all(|one| one.row.and_then(|row| row.stamp) < Some(version));
+    let was_refused = staying().any(|one| one.has_skipped_after(version));
+    // In a merged table a delete defeats every concurrent update.
+    let found_no_row = !is_merged
+        && staying().any(|one| one.deleted_us.is_some() || one.deletes_since_us.is_some());
+    is_newest && (was_refused || found_no_row) && !deleted_later(nodes, states, version)
+}
+
+/// The rows among these that would end differently without the node that checks, which is departing. For each it returns
+/// whether another node has a version of it.
+pub async fn rows_that_need_me<H: Rows>(
+    host: &H,
+    table: &str,
+    keys: &[Key],
+) -> Result<BTreeMap<Key, bool>, ComparisonFailure> {
+    let (nodes, me) = (host.nodes(), host.me());
+    let needs_me = |(key, (_, states)): (Key, (_, Vec<RowState>))| {
+        let (_, own) = nodes.iter().zip(&states).find(|(node, _)| **node == me)?;
+        let is_needed = match resolve_row(&nodes, &states) {
+            RowResolution::Equal => false,
+            RowResolution::Stays(..) => own.row.is_some(),
+            RowResolution::Goes(_) => {
+                let newest = states.iter().filter_map(|one| one.row?.stamp).max();
+                newest.is_some_and(|stamp| own.has_deleted_after(me, stamp))
+            }
+        };
+        let mut staying = states.iter().filter(|one| !one.is_departing);
+        is_needed.then(|| (key, staying.any(|one| one.row.is_some())))
+    };
+    let rows = read_rows(host, table, keys).await?;
+    Ok(rows.into_iter().filter_map(needs_me).collect())
+}
