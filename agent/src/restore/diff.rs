@@ -28,6 +28,8 @@ pub struct TableDifferences {
     deleted: Vec<Key>,
     /// Rows with other values, as they were seen.
     changed: Vec<(Key, LiveRow)>,
+    /// How many of those have an equal key with another text now.
+    respelled: u64,
 }
 
 /// A version of a row on the live server.
@@ -138,6 +140,7 @@ impl Sides<'_> {
                 break;
             }
         }
+        found.table.new = found.table.new.saturating_sub(found.respelled);
         self.show(found, rows_max).await
     }
 
@@ -168,7 +171,9 @@ impl Sides<'_> {
             let both = past.keys().filter(|key| live.contains_key(*key)).count();
             found.table.new += (live.len() - both) as u64;
             let gone = past.keys().filter(|key| !live.contains_key(*key));
-            found.deleted.extend(gone.cloned());
+            let (gone, changed) = (Vec::from_iter(gone.cloned()), found.changed.len());
+            self.note_changed(found, &table, &gone).await?;
+            found.respelled += (found.changed.len() - changed) as u64;
             let differs = |(key, hash): &(&Key, _)| live.get(*key).is_some_and(|now| now != *hash);
             let differing: Vec<Key> = past
                 .iter()

@@ -87,6 +87,20 @@ impl<'a> Row<'a> {
             .collect()
     }
 
+    /// The hash that equal values of a column share. `None` for null, and for a type without a hash function.
+    pub fn hash_of(self, column: i16) -> Option<u64> {
+        let (value, all) = (self.datum(column)?, self.table.columns());
+        let column = all.get(column as usize - 1)?;
+        let wanted = pg_sys::TYPECACHE_HASH_EXTENDED_PROC as i32;
+        // SAFETY: the function is that of the column's type, and gets a value of it and a seed.
+        unsafe {
+            let cached = pg_sys::lookup_type_cache(pg_sys::getBaseType(column.atttypid), wanted);
+            let function = Some((*cached).hash_extended_proc).filter(|it| *it != Oid::INVALID)?;
+            let hash = pg_sys::OidFunctionCall2Coll(function, column.attcollation, value, 0.into());
+            Some(hash.value() as u64)
+        }
+    }
+
     /// `None` for null, and if the table has no such column.
     pub fn datum(self, column: i16) -> Option<Datum> {
         let column = NonZeroUsize::new(column.try_into().ok()?)

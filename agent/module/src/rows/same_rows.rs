@@ -66,15 +66,26 @@ fn parse_reference(numbers: &[i64]) -> Option<Reference> {
 
 /// The key of the row into which the one with this key was merged.
 pub fn survivor_key(root: Oid, key: &[CString]) -> Option<Vec<CString>> {
-    let stored = KeyedTable::open(c"merged_key", pg_sys::AccessShareLock)?;
-    // SAFETY: the column is a text[].
-    let pairs = unsafe { decode_row(stored.find(hash_key(root, key))?.datum(2)?) };
-    pairs.iter().map(|(lost, _)| lost).eq(key).then_some(())?;
-    pairs.into_iter().map(|(_, kept)| kept).collect()
+    let (lost, kept) = find_merge(hash_key(root, key))?;
+    (lost == key).then_some(kept)
 }
 
-/// Remembers that the row with one key was merged into that with another.
-pub fn remember_merge(root: Oid, lost: &[CString], kept: &[CString]) {
+/// The lost and the kept key of a merge, if the lost one may be equal to the key of this row.
+pub fn similar_merge(root: Oid, row: Row) -> Option<(Vec<CString>, Vec<CString>)> {
+    find_merge(hash_values(root, row)?)
+}
+
+fn find_merge(hash: i64) -> Option<(Vec<CString>, Vec<CString>)> {
+    let stored = KeyedTable::open(c"merged_key", pg_sys::AccessShareLock)?;
+    // SAFETY: the column is a text[].
+    let pairs = unsafe { decode_row(stored.find(hash)?.datum(2)?) };
+    let pairs = pairs.into_iter().map(|(lost, kept)| Some((lost, kept?)));
+    pairs.collect()
+}
+
+/// Remembers that `row`, with the key `lost`, was merged into the one with another key. The entry is found by the key's text,
+/// and by its values for other spellings. Those alone would not do, because different values often have one hash.
+pub fn remember_merge(root: Oid, row: Row, lost: &[CString], kept: &[CString]) {
     let Some(stored) = KeyedTable::open(c"merged_key", pg_sys::RowExclusiveLock) else {
         pgrx::error!("pgaa.merged_key is missing");
     };
@@ -83,28 +94,37 @@ pub fn remember_merge(root: Oid, lost: &[CString], kept: &[CString]) {
         .cloned()
         .zip(kept.iter().cloned().map(Some))
         .collect();
-    let hash = hash_key(root, lost);
-    let replaced: Option<Row> = stored.lock(hash);
-    // SAFETY: the columns are an int8, a text[] and a timestamptz.
-    unsafe {
-        stored.put(
-            replaced,
-            &[
-                hash.into_datum(),
-                Some(encode_row(&pairs)),
-                Some(pg::now().into()),
-            ],
-        )
-    };
+    for hash in std::iter::once(hash_key(root, lost)).chain(hash_values(root, row)) {
+        let replaced: Option<Row> = stored.lock(hash);
+        let values = [
+            hash.into_datum(),
+            Some(encode_row(&pairs)),
+            Some(pg::now().into()),
+        ];
+        // SAFETY: the columns are an int8, a text[] and a timestamptz.
+        unsafe { stored.put(replaced, &values) };
+    }
 }
 
-/// PostgreSQL's hash function stays the same across upgrades.
+fn hash_values(root: Oid, row: Row) -> Option<i64> {
+    let hashes = row.key_hashes()?.into_iter();
+    Some(hash_bytes(
+        root,
+        &hashes.flat_map(u64::to_le_bytes).collect::<Vec<_>>(),
+    ))
+}
+
 fn hash_key(root: Oid, key: &[CString]) -> i64 {
     let bytes: Vec<u8> = key
         .iter()
         .flat_map(|part| part.as_bytes_with_nul())
         .copied()
         .collect();
+    hash_bytes(root, &bytes)
+}
+
+/// PostgreSQL's hash function stays the same across upgrades.
+fn hash_bytes(root: Oid, bytes: &[u8]) -> i64 {
     // SAFETY: the function reads so many bytes.
     unsafe { hash_bytes_extended(bytes.as_ptr(), bytes.len() as i32, root.to_u32().into()) }
         .cast_signed()

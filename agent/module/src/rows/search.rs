@@ -1,9 +1,10 @@
-//! Finds a row of a table without a key by the text of its values, which every type has.
+//! Finds a row by the text of its values, which every type has. A key among them only has to be equal.
 //!
 //! One search reads an index or the whole table. When the searches of a transaction have taken about as long as hashing
 //! all rows would, it does that, so a bulk change takes linear time.
 
 use super::scan::{self, Access, TupleId};
+use super::shape;
 use super::table::{Table, Values};
 use crate::pg::Row;
 use pgrx::pg_sys;
@@ -48,8 +49,11 @@ impl History {
             };
         }
         let wanted = table.form(values, None);
+        let by_key = Access::by_key(table, values);
+        let key = by_key.as_ref().map(|_| shape::key_numbers(table.relation));
         let texts: Vec<_> = values
             .iter()
+            .filter(|(column, _)| key.as_ref().is_none_or(|key| !key.contains(&column.number)))
             .map(|(column, _)| (column, column.text_in(wanted)))
             .collect();
         let matches = |row: Row| {
@@ -58,6 +62,9 @@ impl History {
                 .all(|(column, text)| column.text_in(row) == *text)
                 && eligible(row)
         };
+        if let Some(by_key) = by_key {
+            return scan::find_and_lock(table, || by_key.clone().find(table, matches));
+        }
         let hash = hash_values(values, wanted);
         let hashed = std::iter::from_fn(|| self.take(hash))
             .filter_map(|tuple_id| scan::lock_row(table, tuple_id))

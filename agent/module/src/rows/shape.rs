@@ -10,6 +10,9 @@ use std::cmp::Ordering;
 /// The number of a B-tree's comparison function (`BTORDER_PROC`).
 pub const COMPARISON: u16 = 1;
 
+/// The usual types of keys whose equal values have one text.
+const SPELLED_ALIKE: [pg_sys::Oid; 3] = [pg_sys::INT4OID, pg_sys::INT8OID, pg_sys::UUIDOID];
+
 /// The names of a table.
 pub struct Shape {
     pub schema: Vec<u8>,
@@ -106,6 +109,20 @@ impl Row<'_> {
             .map(compare)
             .find(|order| order.is_ne())
             .unwrap_or(Ordering::Equal)
+    }
+
+    /// A hash of each column of its key, which equal keys share; 0 for a type that has none. `None` if equal keys have
+    /// one text anyway.
+    pub fn key_hashes(self) -> Option<Vec<u64>> {
+        let (numbers, all) = (key_numbers(self.table()), self.table().columns());
+        let mut columns = all.iter().filter(|it| numbers.contains(&it.attnum));
+        let has_spellings = columns.any(|it| !SPELLED_ALIKE.contains(&it.atttypid));
+        has_spellings.then(|| {
+            numbers
+                .iter()
+                .map(|it| self.hash_of(*it).unwrap_or(0))
+                .collect()
+        })
     }
 
     /// The values of its key, and those of the other columns that fit into `bytes_max`. The values of a row that

@@ -424,12 +424,25 @@ async fn keyed_table(
         }
     };
     let mut report = match compared {
-        Ok(verdict) => TableReport::compared(name, verdict),
+        Ok(mut verdict) => {
+            list_each_row_once(participants.node(), name, &mut verdict).await;
+            TableReport::compared(name, verdict)
+        }
         Err(failure) => TableReport::failed(name, failure.to_string()),
     };
     report.repaired_unlisted = repaired.into_inner() as u64;
     super::check::explain_and_repair(participants, left_out, &mut report, mode).await;
     report
+}
+
+/// A row whose key is spelled differently on some nodes was found under each spelling. After an error it stays so.
+async fn list_each_row_once(node: &RowsContext, table: &str, verdict: &mut TableOutcome) {
+    let keys = Vec::from_iter(verdict.different.iter().map(|row| row.key.clone()));
+    if keys.len() > 1
+        && let Ok(repeated) = node.postgres.rows.repeated_keys(table, &keys).await
+    {
+        verdict.different.retain(|row| !repeated.contains(&row.key));
+    }
 }
 
 /// Compares a table that has a key, and queues no row.

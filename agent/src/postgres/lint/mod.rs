@@ -106,6 +106,21 @@ const ALLOWED: &[(&str, &str, &str)] = &[
         "an index of our own table, as PostgreSQL prints it",
     ),
     (
+        "key_index.sql",
+        "casts a value of any type",
+        "from a domain to its base type, for which no cast counts",
+    ),
+    (
+        "key_index.sql",
+        "casts to any type",
+        "a null, or from a domain to its base type",
+    ),
+    (
+        "key_index.sql",
+        "names an operator without its schema",
+        "it is that of an operator class, with its schema",
+    ),
+    (
         "way_out.sql",
         "casts a value of any type",
         "runs as the role that owns the table",

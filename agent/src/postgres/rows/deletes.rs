@@ -6,8 +6,9 @@
 //! what the list is for.
 
 use super::Rows;
-use super::queries::{canonical_keys, queries_if_any};
+use super::queries::{Queries, canonical_keys, queries_if_any};
 use super::queue;
+use super::spellings::are_equal;
 use crate::postgres::client::error::SqlError;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{Session, column, scalar, sql};
@@ -380,6 +381,37 @@ fn decode_part(part: &WalPart) -> (BTreeMap<String, Vec<Removal>>, BTreeSet<Stri
     (rows, whole)
 }
 
+/// Drops the updates that have kept their key. The WAL has an old key if its bytes have changed, and always with
+/// REPLICA IDENTITY FULL.
+async fn drop_kept_keys(
+    session: &Session,
+    queries: &Queries,
+    gone: &mut Vec<Removal>,
+) -> Result<(), SqlError> {
+    let keys = |(old, _, new): &Removal| {
+        let new = new.as_ref().filter(|new| !new.inserted)?;
+        Some((old.key(&queries.key), key_of(&new.columns, &queries.key)))
+    };
+    gone.retain(|one| keys(one).is_none_or(|(old, new)| old != new));
+    let changed = gone
+        .iter()
+        .map(|one| keys(one).and_then(|(old, new)| old.zip(new)));
+    let changed: Vec<_> = changed.collect();
+    let pairs: Vec<_> = changed
+        .iter()
+        .flatten()
+        .map(|(old, new)| (old, new))
+        .collect();
+    let equal = match are_equal(session, queries, &pairs).await {
+        // The table has another key since, which the caller notices.
+        Err(error) if error.is_refused() => return Ok(()),
+        equal => equal?,
+    };
+    let (mut changed, mut equal) = (changed.iter(), equal.into_iter());
+    gone.retain(|_| changed.next().is_none_or(Option::is_none) || equal.next() != Some(true));
+    Ok(())
+}
+
 /// The keys that a part of the WAL has deleted, and the tables of which it lists only some.
 async fn deleted_keys(
     session: &Session,
@@ -394,12 +426,7 @@ async fn deleted_keys(
         let Some(queries) = queries_if_any(session, &table).await? else {
             continue;
         };
-        // With REPLICA IDENTITY FULL every update has an old key.
-        gone.retain(|(old, _, new)| {
-            new.as_ref().is_none_or(|new| {
-                new.inserted || key_of(&new.columns, &queries.key) != old.key(&queries.key)
-            })
-        });
+        drop_kept_keys(session, &queries, &mut gone).await?;
         let keys: Vec<_> = gone
             .iter()
             .filter_map(|(c, ..)| c.key(&queries.key))

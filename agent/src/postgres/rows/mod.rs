@@ -13,6 +13,7 @@ mod missing;
 pub(super) mod queries;
 pub(super) mod queue;
 pub(super) mod repair;
+mod spellings;
 pub(super) mod structure;
 mod survey;
 pub(super) mod unverified;

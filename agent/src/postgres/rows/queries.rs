@@ -24,6 +24,8 @@ pub(in crate::postgres) struct Queries {
     pub(in crate::postgres) part: String,
     /// `None` for large objects.
     pub(in crate::postgres) lock: Option<String>,
+    /// `None` if equal keys always have the same text.
+    pub(in crate::postgres) identities: Option<String>,
     pub(in crate::postgres) insert: String,
     /// `None` where each row needs a statement of its own.
     pub(in crate::postgres) insert_many: Option<String>,
@@ -113,6 +115,8 @@ async fn write_queries(session: &Session, table: &str) -> Result<Option<Queries>
         return Ok(None);
     };
     let mut reading: Vec<String> = column(sql.name, &row, "reading_queries")?;
+    let identities = reading.pop_if(|_| table != LARGE_OBJECTS);
+    let has_spellings = identities.is_some() && column(sql.name, &row, "has_spellings")?;
     let lock = reading.pop_if(|_| table != LARGE_OBJECTS);
     let repairing: Vec<Option<String>> = column(sql.name, &row, "repairing_queries")?;
     let (Ok(reading), Ok([insert, update, delete, insert_many])) = (
@@ -148,6 +152,7 @@ async fn write_queries(session: &Session, table: &str) -> Result<Option<Queries>
         conflicting: conflicting_rows,
         part,
         lock,
+        identities: identities.filter(|_| has_spellings),
         insert: insert.ok_or_else(missing)?,
         insert_many,
         update,

@@ -7,6 +7,7 @@ use super::queries::{
     Queries, WHAT, canonical_keys, number_parameter, table_queries, unexpected_result,
 };
 use super::queue::as_json;
+use super::spellings::other_spellings;
 use crate::postgres::client::error::SqlError;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{Session, column, scalar, sql};
@@ -93,8 +94,15 @@ impl Rows {
         } else {
             self.queue_own_deletes(None).await?.queued
         };
+        let others = match queries.identities {
+            Some(_) => {
+                let session = self.pool.take(Purpose::Compare).await?;
+                other_spellings(&session, (table, &queries), &keys).await?
+            }
+            None => Vec::new(),
+        };
         let session = self.pool.take(Purpose::Queue).await?;
-        let deleted = own_deletes(&session, table, &keys).await?;
+        let deleted = own_deletes(&session, table, &keys, &others).await?;
         let known = sql!("deletes_known");
         let since = match session.optional_row(&known, &[]).await? {
             Some(row) => scalar::<Option<i64>>(known.name, &row)?,
@@ -301,24 +309,31 @@ struct OwnDelete {
     dropped_us: Option<i64>,
 }
 
+/// By the key's place. `others` are further spellings of the keys at their places.
 async fn own_deletes(
     session: &Session,
     table: &str,
     keys: &[Key],
+    others: &[(usize, Key)],
 ) -> Result<BTreeMap<usize, OwnDelete>, SqlError> {
     let sql = sql!("own_deletes_of");
-    let keys = as_json(keys)?;
-    let mut found = BTreeMap::new();
-    for row in session.rows(&sql, &[&table, &keys]).await? {
+    let others = others.iter().map(|(place, key)| (*place, key));
+    let (places, keys): (Vec<usize>, Vec<&Key>) = keys.iter().enumerate().chain(others).unzip();
+    let mut found: BTreeMap<usize, OwnDelete> = BTreeMap::new();
+    for row in session.rows(&sql, &[&table, &as_json(&keys)?]).await? {
         let index: i64 = column(sql.name, &row, "place")?;
-        let index = usize::try_from(index - 1).unwrap_or(usize::MAX);
-        let delete = OwnDelete {
-            at_us: column(sql.name, &row, "at_us")?,
-            ordered: column(sql.name, &row, "ordered")?,
-            skipped_us: column(sql.name, &row, "skipped_us")?,
-            dropped_us: column(sql.name, &row, "dropped_us")?,
+        let place = usize::try_from(index - 1)
+            .ok()
+            .and_then(|it| places.get(it));
+        let known = found
+            .entry(place.copied().unwrap_or(usize::MAX))
+            .or_default();
+        *known = OwnDelete {
+            at_us: known.at_us.max(column(sql.name, &row, "at_us")?),
+            ordered: known.ordered || column(sql.name, &row, "ordered")?,
+            skipped_us: known.skipped_us.max(column(sql.name, &row, "skipped_us")?),
+            dropped_us: known.dropped_us.max(column(sql.name, &row, "dropped_us")?),
         };
-        found.insert(index, delete);
     }
     Ok(found)
 }

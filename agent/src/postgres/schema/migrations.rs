@@ -67,6 +67,7 @@ pub(super) const MIGRATIONS: &[Migration] = migrations![
     "0041_receivers",
     "0042_invalid_indexes",
     "0043_evidence",
+    "0044_key_hashes",
 ];
 
 #[cfg(test)]

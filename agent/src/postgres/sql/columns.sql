@@ -7,7 +7,8 @@
 -- is read as the type that it stands for: to read a domain is to evaluate its CHECK constraints.
 -- Nor are values of two types compared where a cast of users might be between them: those that have
 -- one `kind` are compared as they are, others as texts. The operators of some types of extensions are not in
--- pg_catalog, where the agent's sessions look for them: these values are no `plain` ones.
+-- pg_catalog, where the agent's sessions look for them: these values are no `plain` ones. pgaa.equality() names them.
+-- A column `has_spellings` if equal values may have different texts, such as 4 and 4.00.
 -- To read a table is enough to run functions in its indexes and statistics: the planner evaluates them
 -- for constants. `coded` are the tables where an ordinary role has defined one of those. They are
 -- read as their owners (pgaa.run_as).
@@ -19,7 +20,13 @@ WITH RECURSIVE domains(oid, base, typmod) AS (
       JOIN pg_catalog.pg_type AS t ON t.oid = d.base AND t.typtype = 'd'
 ), columns AS NOT MATERIALIZED (
     SELECT a.attrelid, a.attnum, a.attname, a.atttypid, a.atttypmod, a.attidentity, a.attgenerated,
-           CASE WHEN b.own THEN 0 ELSE coalesce(d.base, a.atttypid) END AS kind,
+           CASE WHEN b.own THEN 0 ELSE coalesce(d.base, a.atttypid) END AS kind, coalesce(d.base, a.atttypid) AS base,
+           NOT EXISTS (SELECT FROM pg_catalog.pg_type AS t
+                        WHERE t.oid = coalesce(d.base, a.atttypid)
+                          AND (t.typtype = 'e' OR t.oid < 16384 AND t.typname = ANY (
+                                   '{bool,bytea,int2,int4,int8,oid,uuid,date,time,timestamp,timestamptz,text,varchar,bpchar,name}')))
+               OR EXISTS (SELECT FROM pg_catalog.pg_collation AS l
+                           WHERE l.oid = a.attcollation AND NOT l.collisdeterministic) AS has_spellings,
            b.own OR EXISTS (
                SELECT FROM pg_catalog.pg_type AS t
                 WHERE t.oid = coalesce(d.base, a.atttypid)

@@ -24,7 +24,7 @@ fn play_with(
 }
 
 /// Runs these in their order, while the first two nodes hear of nothing.
-fn concurrently(cluster: &Cluster, writes: &[(&Node, &str)]) -> Result<()> {
+pub fn concurrently(cluster: &Cluster, writes: &[(&Node, &str)]) -> Result<()> {
     cluster.net.isolate("a")?;
     cluster.net.isolate("b")?;
     for (node, statements) in writes {

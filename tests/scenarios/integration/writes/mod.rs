@@ -7,6 +7,7 @@ mod flow;
 mod incidents;
 mod ranges;
 mod settled;
+mod spellings;
 
 use crate::{ASSEMBLY_MAX, seconds};
 use anyhow::{Result, ensure};

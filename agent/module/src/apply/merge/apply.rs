@@ -86,6 +86,7 @@ impl<'a> Merger<'a> {
                     .inserts
                     .iter()
                     .any(|insert| author_knowledge(*insert) != Knowledge::Seen);
+                self.set_spelling(new);
                 (Action::Insert, new, self.insert(new, is_concurrent))
             }
             // Its row was deleted, and this is another one with the same key.
@@ -131,9 +132,6 @@ impl<'a> Merger<'a> {
         self.insert(&values, true);
         self.merged.extend(key);
         let result = table.complete(&self.merged, Some(self.local));
-        if result.differs_in_key(self.local) {
-            std::mem::replace(&mut self.entry, Entry::of(table, rules, result)).remove();
-        }
         self.finish(Action::Insert, &values, result);
     }
 
@@ -161,6 +159,18 @@ impl<'a> Merger<'a> {
         };
         accepted.retain(|(column, _)| self.table.inputs_of(column).all(is_authors));
         accepted
+    }
+
+    /// Equal keys can have different bytes, such as 4 and 4.00. The later insert gives them, but only a difference is a conflict.
+    fn set_spelling(&mut self, new: &Values<'a>) {
+        let rules = self.rules;
+        for &(column, given) in new.iter().filter(|(column, _)| rules.is_key(column)) {
+            let conflict = self.conflict;
+            self.set(Action::Insert, column, given);
+            if column.is_same(given, self.local.datum(column.number)) {
+                self.conflict = conflict;
+            }
+        }
     }
 
     /// Concurrent inserts add up, as upserts do on one server.
@@ -195,7 +205,9 @@ impl<'a> Merger<'a> {
         {
             let before = value_in(old, column).filter(|_| has_increments);
             if rules.is_key(column) {
-                relayed_old.push((column, given));
+                let spelled = value_in(old, column).filter(|it| !column.is_same(Some(*it), given));
+                let replaced = spelled.filter(|_| self.set(Action::Update, column, given));
+                relayed_old.push((column, replaced.or(given)));
             } else if let Some((from, to)) =
                 finite_amount(column, before).zip(finite_amount(column, given))
             {
@@ -324,7 +336,9 @@ impl<'a> Merger<'a> {
             let remote = Some(table.form(sent, Some(local)));
             self.note_conflict(action, verdict, age, remote);
         }
-        self.entry.save(&self.state);
+        self.entry
+            .follow(table, self.rules, result)
+            .save(&self.state);
         if let Some(stored) = write_unchecked(table, local, result) {
             constraints::report_violations(table, local, stored, &self.overflows);
         }

@@ -52,7 +52,7 @@ pub fn merge_rows<'a>(
             None => keep_later(table, local, row, conflicting, &key),
         }
         if !conflicting.is_key {
-            move_references(table, &lost_key, &kept_key);
+            move_references(table, lost, &lost_key, &kept_key);
         }
     });
     Outcome::Replaced
@@ -79,7 +79,6 @@ fn keep_later(
         remote: Some(row),
         index: Some(&conflicting.index),
         collides: true,
-        is_refused: false,
     });
     let merged = table.complete(
         key,
@@ -98,7 +97,7 @@ fn keep_later(
 }
 
 /// The loser's key is gone by now, so those who were referring to it have committed.
-fn move_references(table: &Table, lost: &[CString], kept: &[CString]) {
+fn move_references(table: &Table, row: Row, lost: &[CString], kept: &[CString]) {
     let references = same_rows::merged_references(table.oid());
     let Some(own) = references
         .iter()
@@ -107,7 +106,7 @@ fn move_references(table: &Table, lost: &[CString], kept: &[CString]) {
     else {
         pgrx::error!("the key of a table with @merge(rows) is unknown");
     };
-    same_rows::remember_merge(own.root, lost, kept);
+    same_rows::remember_merge(own.root, row, lost, kept);
     let pairs: RowText = lost
         .iter()
         .cloned()
@@ -159,7 +158,12 @@ pub fn follow_merged_keys<'a>(
         };
         let (old_key, new_key) = (key_in(old), key_in(new));
         // An insert or a new key means another row.
-        let new_key = new_key.filter(|key| !reference.is_own_key || Some(key) == old_key.as_ref());
+        let keeps_key = |key: &Vec<CString>| {
+            let row = |values: &Option<Values<'a>>| Some(table.form(values.as_ref()?, None));
+            Some(key) == old_key.as_ref()
+                || row(old).is_some_and(|old| row(new).is_some_and(|new| !old.differs_in_key(new)))
+        };
+        let new_key = new_key.filter(|key| !reference.is_own_key || keeps_key(key));
         for (row, key) in [(&mut *old, old_key), (&mut *new, new_key)] {
             if let (Some(row), Some(kept)) = (row, key.and_then(|key| present_key(reference, key)))
             {
@@ -191,7 +195,8 @@ fn present_key(reference: &Reference, mut key: Vec<CString>) -> Option<Vec<CStri
         if reference.leaves.iter().any(|leaf| lock_key(*leaf, &key)) {
             break;
         }
-        let Some(kept) = same_rows::survivor_key(reference.root, &key) else {
+        let kept = same_rows::survivor_key(reference.root, &key);
+        let Some(kept) = kept.or_else(|| survivor_of_equal(reference, &key)) else {
             break;
         };
         (key, is_merged) = (kept, true);
@@ -199,30 +204,45 @@ fn present_key(reference: &Reference, mut key: Vec<CString>) -> Option<Vec<CStri
     is_merged.then_some(key)
 }
 
+/// The key of the row into which one with an equal key was merged.
+fn survivor_of_equal(reference: &Reference, key: &[CString]) -> Option<Vec<CString>> {
+    with_leaf(*reference.leaves.first()?, |table| {
+        let row = |key: &[CString]| table.form(&parse_key(table, key), None);
+        let (lost, kept) = same_rows::similar_merge(reference.root, row(key))?;
+        (!row(&lost).differs_in_key(row(key))).then_some(kept)
+    })
+}
+
+/// Opens a table as a foreign key does. `None` if it is gone.
+fn with_leaf<T>(table: Oid, work: impl FnOnce(&Table) -> Option<T>) -> Option<T> {
+    let relation = OpenRelation::if_exists(table, pg_sys::RowShareLock)?.keep_lock();
+    // SAFETY: it is a heap, and the work parses its values by it.
+    work(
+        &relation
+            .is_heap()
+            .then(|| unsafe { Table::new(&relation) })?,
+    )
+}
+
+fn parse_key<'a>(table: &'a Table, key: &[CString]) -> Values<'a> {
+    let names = key_columns(table).into_iter().map(|it| it.name.clone());
+    table.parse(&names.zip(key.iter().cloned().map(Some)).collect())
+}
+
 /// Locks the row with this key as a foreign key does. Returns whether there is one.
 fn lock_key(table: Oid, key: &[CString]) -> bool {
-    let relation =
-        OpenRelation::if_exists(table, pg_sys::RowShareLock).map(OpenRelation::keep_lock);
-    let Some(relation) = relation.filter(|relation| relation.is_heap()) else {
-        return false;
-    };
-    // SAFETY: it is a heap, and the values are parsed by it.
-    let table = unsafe { Table::new(&relation) };
-    let names = key_columns(&table)
-        .into_iter()
-        .map(|column| column.name.clone());
-    let values = table.parse(&names.zip(key.iter().cloned().map(Some)).collect());
-    let Some(access) = Access::by_key(&table, &values) else {
-        return false;
-    };
-    while let Some(tuple_id) = access.clone().find(&table, |_| true) {
-        // SAFETY: it is a heap.
-        if unsafe { pg::lock_row(&relation, tuple_id, RowLock::KeyShare) }.is_some() {
-            return true;
+    let lock = |table: &Table| {
+        let access = Access::by_key(table, &parse_key(table, key))?;
+        loop {
+            let tuple_id = access.clone().find(table, |_| true)?;
+            // SAFETY: it is a heap.
+            if unsafe { pg::lock_row(table.relation, tuple_id, RowLock::KeyShare) }.is_some() {
+                return Some(());
+            }
+            pgrx::check_for_interrupts!();
         }
-        pgrx::check_for_interrupts!();
-    }
-    false
+    };
+    with_leaf(table, lock).is_some()
 }
 
 fn key_columns<'a>(table: &'a Table) -> Vec<&'a Column> {

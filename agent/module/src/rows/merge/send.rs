@@ -29,7 +29,7 @@ pub fn record_parts<'a>(
         .base_columns()
         .filter(|column| column.differs(old, new))
         .collect();
-    if changed.iter().any(|column| rules.is_key(column)) {
+    if changed.iter().any(|column| rules.is_key(column)) && old.differs_in_key(new) {
         entry.remove();
         Entry::of(table, rules, new).save(&State::new(Version::Own, true));
         return None;
@@ -53,6 +53,10 @@ pub fn record_parts<'a>(
                 .flat_map(|(it, _)| it.inputs.iter().flatten())
                 .any(|it| *it == column.number)
         };
+        // Another spelling of the key is a write of its column.
+        if rules.is_key(column) && is_changed {
+            state.note_write(column.number);
+        }
         if rules.is_key(column)
             || rules.is_counter(column)
                 && !is_changed
@@ -75,6 +79,6 @@ pub fn record_parts<'a>(
         parts.new.push((column, after));
     }
     parts.new.extend(derived);
-    entry.save(&state);
+    entry.follow(table, rules, new).save(&state);
     Some(parts)
 }

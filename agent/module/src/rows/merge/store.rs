@@ -64,6 +64,15 @@ impl Entry {
         };
     }
 
+    /// The place for the row's next version, whose key may have other bytes.
+    pub fn follow(self, table: &Table, rules: &Rules, row: Row) -> Entry {
+        if hash_key(table, rules, row) == self.hash {
+            return self;
+        }
+        self.remove();
+        Entry::of(table, rules, row)
+    }
+
     pub fn remove(self) {
         self.stored().inspect(|row| self.states.delete(*row));
     }
@@ -81,7 +90,7 @@ fn version_of(row: Row) -> Version {
     }
 }
 
-/// Hashes the key's bytes, because its text depends on the session.
+/// Hashes the bytes of a stored row's key, because its text depends on the session.
 fn hash_key(table: &Table, rules: &Rules, row: Row) -> i64 {
     let mut hasher = DefaultHasher::new();
     u32::from(table.oid()).hash(&mut hasher);

@@ -3,6 +3,7 @@
 
 use crate::daemon::local::providers::provider_server;
 use crate::daemon::rows::participants::Participants;
+use crate::daemon::state::context::RowsContext;
 use crate::postgres::QueuedRow;
 use pgaa_core::rows::CheckedTable;
 use pgaa_core::verify::Key;
@@ -43,6 +44,7 @@ pub(super) async fn record_splits(
         for (table, key, there, at_us) in provider_server(node, peer)?.moves(&rows).await? {
             if let Some(row) = deleted.get(&(table, key))
                 && let Some(here) = row.moved_to.as_ref().filter(|here| **here != there)
+                && !is_same_row(node, here, &there).await?
             {
                 node.postgres
                     .rows
@@ -52,4 +54,16 @@ pub(super) async fn record_splits(
         }
     }
     Ok(())
+}
+
+/// Have two nodes moved a row to one key, in different spellings?
+async fn is_same_row(
+    node: &RowsContext,
+    (table, one): &(String, Key),
+    (other_table, other): &(String, Key),
+) -> anyhow::Result<bool> {
+    match node.postgres.rows.is_same_key(table, one, other).await {
+        Err(error) if error.is_transient() => Err(error.into()),
+        is_same => Ok(table == other_table && is_same.unwrap_or(false)),
+    }
 }

@@ -4,7 +4,7 @@ use super::{RepairAttempt, Repairs, in_order};
 use crate::postgres::client::error::SqlError;
 use crate::postgres::client::pool::{Pool, PooledSession};
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::scalar;
+use crate::postgres::client::session::{column, scalar};
 use crate::postgres::rows::queries::{Queries, WHAT, table_queries, unexpected_result};
 use crate::postgres::rows::versions::version_token;
 use futures_util::future::{try_join_all, try_join3};
@@ -54,8 +54,9 @@ impl Repairs {
             self.lock(key),
         )
         .await?;
-        let Some(seen) =
-            seen.filter(|_| conflicting_rows.contains(&repair.key) && winner_seen == winner.seen)
+        let is_unchanged = winner_seen.map(|(token, _)| token) == winner.seen;
+        let Some((seen, _)) =
+            seen.filter(|(_, stored)| conflicting_rows.contains(stored) && is_unchanged)
         else {
             return Ok(RepairOutcome::Raced);
         };
@@ -102,14 +103,14 @@ impl Repairs {
         rows.iter().map(|row| scalar(WHAT, row)).collect()
     }
 
-    /// Returns the token of the row, if there is one.
-    async fn lock(&self, key: &Key) -> Result<Option<u32>, SqlError> {
+    /// Returns the token of the row and its key as it is stored, if there is one.
+    async fn lock(&self, key: &Key) -> Result<Option<(u32, Key)>, SqlError> {
         let rows = self
             .session
             .rows_prepared(WHAT, &self.statements().await?.lock, &[key])
             .await?;
         rows.first()
-            .map(|row| version_token(scalar(WHAT, row)?))
+            .map(|row| Ok((version_token(column(WHAT, row, 0)?)?, column(WHAT, row, 1)?)))
             .transpose()
     }
 

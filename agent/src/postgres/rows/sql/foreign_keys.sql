@@ -24,7 +24,8 @@ WITH keys AS (
 ), pairs AS (
     SELECT keys.oid, keys.referred,
            pg_catalog.string_agg(CASE
-               WHEN r.kind = f.kind THEN pg_catalog.format('p.%I = c.%I', r.attname, f.attname)
+               WHEN r.kind = f.kind THEN pgaa.equality(r.attrelid, r.attname, pg_catalog.format('p.%I', r.attname),
+                                                       pg_catalog.format('c.%I', f.attname))
                ELSE pg_catalog.format('%s = %s',
                         pg_catalog.format(r.written, pg_catalog.format('p.%I', r.attname)),
                         pg_catalog.format(f.written, pg_catalog.format('c.%I', f.attname)))
@@ -43,7 +44,9 @@ WITH keys AS (
            pg_catalog.string_agg(pg_catalog.format(a.written, pg_catalog.format('c.%I', a.attname)),
                ', ' ORDER BY p.place) AS texts,
            pg_catalog.string_agg(pg_catalog.format(a.read, pg_catalog.format(
-               '($1::text[])[%s + w.i * %s]', p.place, x.indnkeyatts)), ', ' ORDER BY p.place) AS given,
+               '($1::text[])[%s + w.i * %s]', p.place, x.indnkeyatts)) || pg_catalog.concat(' AS k', p.place), ', ') AS given,
+           pg_catalog.string_agg(pgaa.equality(a.attrelid, a.attname, pg_catalog.format('c.%I', a.attname),
+               pg_catalog.concat('g.k', p.place)), ' AND ') AS is_given,
            pg_catalog.string_agg(pg_catalog.format(a.read,
                pg_catalog.format('($1::text[])[%s]', p.place)), ', ' ORDER BY p.place) AS after,
            pg_catalog.string_agg(pg_catalog.format(a.read,
@@ -58,14 +61,15 @@ WITH keys AS (
                                        UNION SELECT pgaa.key_index(k.confrelid) FROM keys AS k))
      GROUP BY x.indexrelid, x.indrelid
 ), refers AS (
-    -- The columns that refer, in the order of the primary key that they refer to, and its values.
+    -- The values of the primary key that is referred to, and the condition that a row refers to them.
     SELECT keys.oid, pg_catalog.count(*) AS width,
            pg_catalog.string_agg(CASE
-               WHEN r.kind = f.kind THEN pg_catalog.format('c.%I', f.attname)
-               ELSE pg_catalog.format(f.written, pg_catalog.format('c.%I', f.attname))
-               END, ', ' ORDER BY p.place) AS names,
+               WHEN r.kind = f.kind THEN pgaa.equality(r.attrelid, r.attname, pg_catalog.format('c.%I', f.attname),
+                                                       pg_catalog.concat('g.k', p.place))
+               ELSE pg_catalog.concat(pg_catalog.format(f.written, pg_catalog.format('c.%I', f.attname)), ' = g.k', p.place)
+               END, ' AND ') AS is_given,
            pg_catalog.string_agg(CASE WHEN r.kind = f.kind THEN pg_catalog.format(r.read, v.value)
-                                      ELSE v.value END, ', ' ORDER BY p.place) AS given
+                                      ELSE v.value END || pg_catalog.concat(' AS k', p.place), ', ') AS given
       FROM keys
       JOIN primaries AS pk ON pk.indrelid = keys.confrelid
      CROSS JOIN LATERAL pg_catalog.unnest(pk.list) WITH ORDINALITY AS p(attnum, place)
@@ -90,12 +94,12 @@ WITH keys AS (
 )
 SELECT k.conname::text, c.name, p.name,
        pg_catalog.format(w.one, pg_catalog.format(
-           'SELECT ARRAY[%s] FROM %s AS c WHERE (%s) IN (SELECT %s FROM %s) AND %s '
+           'SELECT ARRAY[%s] FROM %s AS c WHERE EXISTS (SELECT FROM (SELECT %s FROM %s OFFSET 0) AS g WHERE %s) AND %s '
            'AND NOT EXISTS (SELECT FROM %s AS p WHERE %s) LIMIT 1000',
            child.texts, c.source,
-           CASE WHEN k.referred THEN r.names ELSE child.names END,
            CASE WHEN k.referred THEN r.given ELSE child.given END,
            CASE WHEN k.referred THEN parent.asked ELSE child.asked END,
+           CASE WHEN k.referred THEN r.is_given ELSE child.is_given END,
            pairs.whole, p.source, pairs.same)),
        CASE WHEN NOT k.referred THEN pg_catalog.format(w.range, pg_catalog.format(
            'SELECT ARRAY[%s] FROM %s AS c '
@@ -118,6 +122,6 @@ SELECT k.conname::text, c.name, p.name,
   JOIN primaries AS child ON child.indrelid = k.conrelid
   LEFT JOIN primaries AS parent ON parent.indrelid = k.confrelid
   LEFT JOIN refers AS r ON r.oid = k.oid AND r.width = parent.width
- WHERE NOT k.referred OR r.names IS NOT NULL
+ WHERE NOT k.referred OR r.given IS NOT NULL
  ORDER BY 1, 2, k.referred
 ) AS q(name, child, parent, keys_query, range_query)

@@ -11,9 +11,9 @@
      WHERE c.oid = pg_catalog.to_regclass($1)
 ), pk AS (
     SELECT pg_catalog.array_agg(a.attnum ORDER BY k.place) AS list,
-           pg_catalog.string_agg(pg_catalog.format('p.%I = %s', a.attname, g.value), ' AND '
+           pg_catalog.string_agg(pgaa.equality(it.oid, a.attname, pg_catalog.format('p.%I', a.attname), g.value), ' AND '
                ORDER BY k.place) AS there,
-           pg_catalog.string_agg(pg_catalog.format('c.%I = %s', a.attname, g.value), ' AND '
+           pg_catalog.string_agg(pgaa.equality(it.oid, a.attname, pg_catalog.format('c.%I', a.attname), g.value), ' AND '
                ORDER BY k.place) AS itself,
            pg_catalog.string_agg(pg_catalog.format('%I = %L', a.attname, ($2::text[])[k.place]),
                ' AND ' ORDER BY k.place) AS told
@@ -32,8 +32,10 @@
            pg_catalog.pg_get_userbyid(c.relowner) AS owner,
            EXISTS (SELECT FROM coded WHERE coded.oid IN (c.oid, it.oid)) AS coded,
            pg_catalog.bool_and(p.place IS NOT NULL) AS by_key,
-           pg_catalog.string_agg(pg_catalog.format('%s = %s', v.here, v.given), ' AND ') AS keyed,
-           pg_catalog.string_agg(pg_catalog.format('%s = %s', v.here, v.there), ' AND ') AS joined,
+           pg_catalog.string_agg(CASE WHEN r.kind = f.kind THEN pgaa.equality(it.oid, r.attname, v.here, v.given)
+                                      ELSE pg_catalog.format('%s = %s', v.here, v.given) END, ' AND ') AS keyed,
+           pg_catalog.string_agg(CASE WHEN r.kind = f.kind THEN pgaa.equality(it.oid, r.attname, v.here, v.there)
+                                      ELSE pg_catalog.format('%s = %s', v.here, v.there) END, ' AND ') AS joined,
            pg_catalog.string_agg(pg_catalog.format('%I = ...', f.attname), ', ') AS sets,
            pg_catalog.string_agg(pg_catalog.format('%I = %L', f.attname, ($2::text[])[p.place]), ' AND ') AS told
       FROM it

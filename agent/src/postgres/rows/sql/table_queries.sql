@@ -15,12 +15,14 @@
 --     can't exist beside this one, by a unique index or an exclusion constraint, whatever it is on: its
 --     expressions and its predicate are evaluated for the row that is given as well;
 --   part ($1 key, $2 a column, a character's number from 1, how many): xmin, this part of the value;
---   lock ($1 key): xmin of the row, which it locks;
+--   lock ($1 key): xmin and key of the row, which it locks;
+--   identities ($1 as for look): for each key a hash and a rank among these. Equal keys have the same of both;
 --   insert, update (NULL for a table that has only its key) and delete, which repair one row: see below;
 --   insert_many (NULL where rules, deferrable constraints or code of users need single rows): like insert, for
 --     rows of one commit. $1 is a JSON array of their values, $2 to $7 are $4 to $9 of insert. Returns their keys;
 -- then the names of the columns of its key, and of all stored columns; and whether it has a
--- deferrable unique or exclusion constraint, which sessions that repair rows don't check.
+-- deferrable unique or exclusion constraint, which sessions that repair rows don't check; and whether equal keys may
+-- have different texts. A key finds the row with an equal one. Look, versions and values return it as it was asked for.
 -- What repairs is one statement and so one transaction, which compares, sets, and notes both versions
 -- in pgaa.repairs: $1 text[] key, $2 text[] values as $1 of rivals, $3 text[] the row's xmin as it was
 -- seen, $4 text the table, $5 text rule, $6 uuid whose version stays, $7 int8 when that was committed
@@ -124,7 +126,7 @@
       FROM columns AS a
       JOIN it ON it.oid = a.attrelid
 ), settable AS (
-    SELECT a.attname, a.attnum, a.attidentity, a.attgenerated <> '' AS is_generated,
+    SELECT a.attname, a.attnum, a.attidentity, a.attgenerated <> '' AS is_generated, a.has_spellings,
            pg_catalog.format(a.written, pg_catalog.quote_ident(a.attname)) AS text,
            pg_catalog.format(a.read, pg_catalog.format('($1::text[])[%s]', a.place)) AS given,
            pg_catalog.format(a.read, pg_catalog.format('($2::text[])[%s]', a.place)) AS repaired,
@@ -149,7 +151,7 @@
            pg_catalog.string_agg(pg_catalog.format('%I = %s', s.attname, s.repaired), ', '
                ORDER BY s.attname) FILTER (WHERE s.attidentity <> 'a' AND NOT s.is_generated AND NOT EXISTS (
                    SELECT FROM pg_catalog.pg_index AS x
-                    WHERE x.indexrelid = it.key
+                    WHERE x.indexrelid = it.key AND NOT s.has_spellings
                       AND s.attnum = ANY (x.indkey[0:x.indnkeyatts - 1]))) AS sets,
            pg_catalog.array_agg(s.attname::text ORDER BY s.attname) AS list
       FROM settable AS s, it
@@ -168,13 +170,16 @@
     SELECT pg_catalog.string_agg(pg_catalog.concat_ws(' AND ', '(' || u.same, u.there, u.here) || ')',
                ' OR ') AS same,
            pg_catalog.bool_or(u.deferrable) AS deferrable
-      FROM (SELECT pg_catalog.string_agg(pg_catalog.concat_ws(' ', k.what,
+      FROM (SELECT pg_catalog.string_agg(pg_catalog.format(
+                       CASE WHEN x.indnullsnotdistinct THEN '(%1$s %2$s %3$s OR pg_catalog.num_nulls(%1$s, %3$s) = 2)'
+                            ELSE '%s %s %s' END,
+                       k.what,
                        CASE WHEN x.indisexclusion
                             THEN pg_catalog.format('OPERATOR(%I.%s)', l.nspname, o.oprname)
                             WHEN f.oprname IS NOT NULL THEN pg_catalog.format('OPERATOR(%I.%s)', f.nspname, f.oprname)
-                            WHEN x.indnullsnotdistinct THEN 'IS NOT DISTINCT FROM'
                             ELSE '=' END,
-                       coalesce(s.given, pg_catalog.format('(SELECT %s FROM %s)', k.what, g.row))),
+                       coalesce(s.given, pg_catalog.format('(SELECT %s FROM %s)', k.what, g.row))
+                           || pgaa.collate_clause(x.indcollation[p.place - 1])),
                        ' AND ') AS same,
                    w.holds AS there,
                    '(SELECT ' || w.holds || ' FROM ' || g.row || ')' AS here,
@@ -204,7 +209,7 @@
              GROUP BY x.indexrelid, w.holds, g.row) AS u
 ), pk AS (
     SELECT pg_catalog.string_agg(pg_catalog.quote_ident(a.attname), ', ' ORDER BY k.place) AS list,
-           -- What is compared with `after`, `upto` and `named`.
+           -- What is compared with `after` and `upto`. All releases must put a row into the same range.
            pg_catalog.string_agg(CASE WHEN a.plain THEN pg_catalog.quote_ident(a.attname) ELSE pg_catalog.format(
                '(%s COLLATE "C")', pg_catalog.format(a.written, pg_catalog.quote_ident(a.attname))) END, ', '
                ORDER BY k.place) AS compared,
@@ -214,8 +219,20 @@
                pg_catalog.format('($1::text[])[%s]', k.place)), ', ' ORDER BY k.place) AS after,
            pg_catalog.string_agg(pg_catalog.format(CASE WHEN a.plain THEN a.read ELSE '%s' END,
                pg_catalog.format('($2::text[])[%s]', k.place)), ', ' ORDER BY k.place) AS upto,
-           pg_catalog.string_agg(pg_catalog.format(CASE WHEN a.plain THEN a.read ELSE '%s' END, y.value), ', '
-               ORDER BY k.place) AS named,
+           pg_catalog.string_agg(pgaa.equality(it.oid, a.attname, pg_catalog.quote_ident(a.attname),
+               pg_catalog.format(a.read, pg_catalog.format('($1::text[])[%s]', k.place))), ' AND ' ORDER BY k.place) AS keyed,
+           pg_catalog.string_agg(pgaa.equality(it.oid, a.attname, pg_catalog.quote_ident(a.attname),
+               pg_catalog.format(a.read, pg_catalog.format('($2::text[])[%s]', k.place))), ' AND ' ORDER BY k.place) AS given,
+           -- The keys that are asked for, as the columns pgaa_key_1, ...
+           pg_catalog.string_agg(pg_catalog.format('%s%s AS %s', pg_catalog.format(a.read, y.value),
+               pgaa.collate_clause(x.indcollation[k.place - 1]), y.name), ', ' ORDER BY k.place) AS named,
+           pg_catalog.string_agg(y.name, ', ' ORDER BY k.place) AS named_list,
+           pg_catalog.string_agg(pg_catalog.format(a.written, y.name), ', ' ORDER BY k.place) AS named_keys,
+           pg_catalog.string_agg(pgaa.equality(it.oid, a.attname, pg_catalog.quote_ident(a.attname), y.name),
+               ' AND ' ORDER BY k.place) AS is_named,
+           pg_catalog.string_agg(CASE WHEN a.has_spellings AND pgaa.has_hash(a.base) THEN y.name
+               ELSE pg_catalog.format('(%s COLLATE "C")', pg_catalog.format(a.written, y.name)) END, ', ' ORDER BY k.place) AS hashed,
+           pg_catalog.bool_or(a.has_spellings) AS has_spellings,
            pg_catalog.string_agg(pg_catalog.format('pg_catalog.starts_with((%s) COLLATE "C", %s)',
                pg_catalog.format(a.written, pg_catalog.format('pgaa_row.%I', a.attname)), y.value),
                ' AND ' ORDER BY k.place) AS begins,
@@ -229,24 +246,25 @@
      CROSS JOIN LATERAL pg_catalog.unnest(x.indkey) WITH ORDINALITY AS k(attnum, place)
       JOIN columns AS a ON a.attrelid = x.indrelid AND a.attnum = k.attnum
      CROSS JOIN LATERAL (SELECT pg_catalog.format('($1::text[])[%s + w.i * %s]', k.place,
-                                    x.indnkeyatts) AS value) AS y
+                                    x.indnkeyatts) AS value, pg_catalog.concat('pgaa_key_', k.place) AS name) AS y
      WHERE k.place <= x.indnkeyatts
 ), parts AS (
     SELECT it.oid, r.by_module, it.name, it.owner, code.of_users, code.replaces, ruled.so AS ruled, cols.list, cols.shape, cols.shown, uniques.same,
            coalesce(uniques.deferrable, false) AS deferrable,
-           pk.list AS key, pk.compared, pk.texts, pk.names AS key_names, pk.named, pk.begins, pk.canonical,
+           pk.list AS key, pk.compared, pk.texts, pk.names AS key_names, pk.begins, pk.canonical,
+           pk.keyed, pk.given, pk.named_list, pk.named_keys, pk.hashed, pk.has_spellings, w.asked, n.named,
+           pg_catalog.format('%s, ONLY %s WHERE %s', n.named, it.name, pk.is_named) AS found,
            r.texts AS values, r.bytes, r.named_texts, r.names, r.repaired, r.listed, r.sets, r.list AS columns,
-           pg_catalog.format('pg_catalog.generate_series(0, '
-               'coalesce(pg_catalog.array_length($1::text[], 1), 0) / %s - 1) AS w(i)', pk.width) AS asked,
            pg_catalog.format('($1::text[] IS NULL OR (%s) > (%s)) '
                'AND ($2::text[] IS NULL OR (%s) <= (%s)) AND %s',
                pk.compared, pk.after, pk.compared, pk.upto, (SELECT d.condition FROM dumped AS d WHERE d.oid = it.oid)) AS range,
-           pg_catalog.format('(%s) = (%s)', pk.compared, pk.upto) AS given,
-           pg_catalog.format('(%s) = (%s)', pk.compared, pk.after) AS keyed,
            -- A statement is parsed again if another table has taken the name meanwhile.
            pg_catalog.format('pg_catalog.to_regclass(%L)::oid = %L::oid', it.name, it.oid)
                || CASE WHEN code.of_users THEN '' ELSE ' AND EXISTS (SELECT FROM stamp)' END AS due
-      FROM it, code, cols, pk, parts_of_row AS r, uniques, ruled
+      FROM it, code, cols, pk, parts_of_row AS r, uniques, ruled,
+           LATERAL (SELECT pg_catalog.format('pg_catalog.generate_series(0, '
+               'coalesce(pg_catalog.array_length($1::text[], 1), 0) / %s - 1) AS w(i)', pk.width)) AS w(asked),
+           LATERAL (SELECT pg_catalog.format('(SELECT w.i AS pgaa_place, %s FROM %s OFFSET 0) AS pgaa_asked', pk.named, w.asked)) AS n(named)
      WHERE pk.width IS NOT NULL
 ), held AS (
     -- The row to be repaired, if it still is what was seen.
@@ -273,15 +291,15 @@
            'LIMIT ($3::text[])[1]::int8', p.texts, p.list, p.list, p.name, p.range)),
        (4, '{text[],int8,int8}', pg_catalog.format(
            'SELECT ARRAY[%s], pg_catalog.hash_record_extended(ROW(%s), 0), '
-           'pg_catalog.hash_record_extended(ROW(%s), 1) FROM ONLY %s WHERE (%s) IN (SELECT %s FROM %s)',
-           p.texts, p.list, p.list, p.name, p.compared, p.named, p.asked)),
+           'pg_catalog.hash_record_extended(ROW(%s), 1) FROM %s',
+           p.named_keys, p.list, p.list, p.found)),
        (5, '{text[],int8,int8,int8,int8,int8}', pg_catalog.format('SELECT y.k, y.a, y.b, y.x, '
            '(extract(epoch FROM (y.s).timestamp) * 1000000)::int8, (y.s).roident::int8 FROM ('
            'SELECT ARRAY[%s] AS k, pg_catalog.hash_record_extended(ROW(%s), 0) AS a, '
            'pg_catalog.hash_record_extended(ROW(%s), 1) AS b, xmin::text::int8 AS x, '
            'pg_catalog.pg_xact_commit_timestamp_origin(xmin) AS s '
-           'FROM ONLY %s WHERE (%s) IN (SELECT %s FROM %s) OFFSET 0) AS y',
-           p.texts, p.list, p.list, p.name, p.compared, p.named, p.asked)),
+           'FROM %s OFFSET 0) AS y',
+           p.named_keys, p.list, p.list, p.found)),
        (6, '{text[]}', pg_catalog.format('SELECT ARRAY[%s] FROM %s ORDER BY w.i',
            p.canonical, p.asked)),
        (7, '{text[]}', pg_catalog.format('SELECT ARRAY[%s] FROM ONLY %s AS pgaa_row WHERE EXISTS ('
@@ -289,8 +307,8 @@
            p.texts, p.name, p.asked, p.begins)),
        (8, '{text[],int8,text[]}', pg_catalog.format(
            'SELECT ARRAY[%s], xmin::text::int8, CASE WHEN %s <= ($2::text[])[1]::int8 THEN ARRAY[%s] END '
-           'FROM ONLY %s WHERE (%s) IN (SELECT %s FROM %s)',
-           p.texts, p.bytes, p.values, p.name, p.compared, p.named, p.asked)),
+           'FROM %s',
+           p.named_keys, p.bytes, p.values, p.found)),
        (9, '{text[]}', pg_catalog.format('SELECT ARRAY[%s] FROM ONLY %s WHERE (%s) AND NOT (%s) '
            'ORDER BY pg_catalog.pg_xact_commit_timestamp(xmin) DESC NULLS LAST',
            p.texts, p.name, coalesce(p.same, 'false'), p.given)),
@@ -298,7 +316,10 @@
            '($2::text[])[2]::int4, ($2::text[])[3]::int4) FROM (SELECT xmin::text::int8 AS x, '
            'CASE ($2::text[])[1] %s END AS t FROM ONLY %s WHERE %s OFFSET 0) AS y',
            p.named_texts, p.name, p.keyed)),
-       (11, '{int8}', pg_catalog.format('SELECT xmin::text::int8 FROM ONLY %s WHERE %s FOR UPDATE', p.name, p.keyed))
+       (11, '{int8,text[]}', pg_catalog.format('SELECT xmin::text::int8, ARRAY[%s] FROM ONLY %s WHERE %s FOR UPDATE',
+           p.texts, p.name, p.keyed)),
+       (12, '{int8,int8}', pg_catalog.format('SELECT pg_catalog.hash_record_extended(ROW(%s), 0), '
+           'pg_catalog.dense_rank() OVER (ORDER BY %s) FROM %s ORDER BY pgaa_place', p.hashed, p.named_list, p.named))
            ) AS r(place, types, query)
 ), repairing(place, query) AS (
     SELECT r.*
@@ -387,5 +408,5 @@
 SELECT pg_catalog.hashtextextended(p.shape || ' | ' || p.key, 0) AS shape, p.of_users,
        ARRAY(SELECT f.query FROM finished AS f WHERE f.kind = 'reading' ORDER BY f.place) AS reading_queries,
        ARRAY(SELECT f.query FROM finished AS f WHERE f.kind = 'repairing' ORDER BY f.place) AS repairing_queries,
-       p.key_names, p.columns, p.deferrable
+       p.key_names, p.columns, p.deferrable, p.has_spellings
   FROM parts AS p

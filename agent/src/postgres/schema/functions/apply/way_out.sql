@@ -41,7 +41,8 @@ $function$;
 -- The condition that the row `t` has the key $1 in these columns. NULL if one of them is missing.
 CREATE OR REPLACE FUNCTION pgaa.key_condition(relation oid, columns text[]) RETURNS text LANGUAGE sql STABLE AS $function$
 SELECT pg_catalog.string_agg(
-           pg_catalog.format('t.%I = ($1)[%s]::%s', a.attname, k.place, pg_catalog.format_type(a.atttypid, -1)), ' AND ')
+           pgaa.equality(relation, a.attname, pg_catalog.format('t.%I', a.attname),
+                         pg_catalog.format('($1)[%s]::%s', k.place, pg_catalog.format_type(a.atttypid, -1))), ' AND ')
   FROM pg_catalog.unnest(columns) WITH ORDINALITY AS k(name, place)
   JOIN pg_catalog.pg_attribute AS a ON a.attrelid = relation AND a.attname = k.name
 HAVING pg_catalog.count(*) = pg_catalog.cardinality(columns)

@@ -2,7 +2,8 @@
 
 -- The condition for the row with this key, in a table with the alias t.
 CREATE OR REPLACE FUNCTION pgaa.row_condition(relation regclass, key text[]) RETURNS text LANGUAGE sql STABLE AS $function$
-SELECT pg_catalog.string_agg(pg_catalog.format('t.%I = %L', a.attname, key[k.place]), ' AND ')
+SELECT pg_catalog.string_agg(pgaa.equality(relation, a.attname, pg_catalog.format('t.%I', a.attname),
+                                           pg_catalog.format('%L', key[k.place])), ' AND ')
   FROM pg_catalog.pg_index AS x
  CROSS JOIN LATERAL pg_catalog.unnest(x.indkey) WITH ORDINALITY AS k(attnum, place)
   JOIN pg_catalog.pg_attribute AS a ON a.attrelid = x.indrelid AND a.attnum = k.attnum
@@ -43,8 +44,10 @@ BEGIN
            pg_catalog.format('UPDATE %s AS c SET %s FROM %s AS t WHERE %s AND %s AND NOT EXISTS (SELECT FROM %3$s AS p WHERE %6$s)',
                c.oid::regclass, pg_catalog.string_agg(pg_catalog.format('%I = t.%I', f.attname, r.attname), ', '),
                target, pgaa.row_condition(target, incident.other_key),
-               pg_catalog.string_agg(pg_catalog.format('c.%I = %L', f.attname, incident.lost_row ->> r.attname::text), ' AND '),
-               pg_catalog.string_agg(pg_catalog.format('c.%I = p.%I', f.attname, r.attname), ' AND '))
+               pg_catalog.string_agg(pgaa.equality(target, r.attname, pg_catalog.format('c.%I', f.attname),
+                                                   pg_catalog.format('%L', incident.lost_row ->> r.attname::text)), ' AND '),
+               pg_catalog.string_agg(pgaa.equality(target, r.attname, pg_catalog.format('c.%I', f.attname),
+                                                   pg_catalog.format('p.%I', r.attname)), ' AND '))
       FROM pg_catalog.pg_constraint AS k
       JOIN pg_catalog.pg_class AS c ON c.oid = k.conrelid
      CROSS JOIN LATERAL ROWS FROM (pg_catalog.unnest(k.conkey), pg_catalog.unnest(k.confkey)) AS a(here, there)

@@ -11,6 +11,7 @@ $function$;
 CREATE OR REPLACE FUNCTION pgaa.move_references(root oid, pairs text[]) RETURNS void
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
+    key_names name[] := pgaa.key_columns(root);
     one record;
 BEGIN
     FOR one IN
@@ -19,8 +20,10 @@ BEGIN
           JOIN pg_catalog.pg_class AS t ON t.oid = h.leaf
          CROSS JOIN LATERAL (
                SELECT pgaa.row_text(pg_catalog.jsonb_object_agg(n.name, pairs[2 * n.place])) AS new_values,
-                      pg_catalog.string_agg(pg_catalog.format('t.%I = %L', n.name, pairs[2 * n.place - 1]), ' AND ') AS condition
-                 FROM pg_catalog.unnest(h.columns) WITH ORDINALITY AS n(name, place)) AS c
+                      pg_catalog.string_agg(pgaa.equality(root, n.key_name, pg_catalog.format('t.%I', n.name),
+                                                          pg_catalog.format('%L', pairs[2 * n.place - 1])), ' AND ') AS condition
+                 FROM ROWS FROM (pg_catalog.unnest(h.columns), pg_catalog.unnest(key_names))
+                      WITH ORDINALITY AS n(name, key_name, place)) AS c
          WHERE NOT h.is_own_key
     LOOP
         PERFORM pgaa.move_row(one.leaf, r.place[1]::tid, one.new_values)

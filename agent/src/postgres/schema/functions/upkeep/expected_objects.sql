@@ -79,6 +79,7 @@ VALUES
     ('server', 'server_pkey', NULL, 'PRIMARY KEY (node)'),
     ('stepped_sequence', 'stepped_sequence_pkey', NULL, 'PRIMARY KEY (sequence)'),
     ('stream_route', 'stream_route_pkey', NULL, 'PRIMARY KEY (subscription)'),
+    ('suspects', 'suspects_by_hash', NULL, 'CREATE INDEX suspects_by_hash ON pgaa.suspects USING btree (relation, key_hash, digest)'),
     ('suspects', 'suspects_in_order', NULL, 'CREATE INDEX suspects_in_order ON pgaa.suspects USING btree (((cardinality(key) = 0)), ((named_by = ''schema''::text)), named_at) WHERE (NOT parked)'),
     ('suspects', 'suspects_lost', NULL, 'CREATE INDEX suspects_lost ON pgaa.suspects USING btree (named_by) WHERE (named_by = ''lost''::text)'),
     ('suspects', 'suspects_missing', NULL, 'CREATE INDEX suspects_missing ON pgaa.suspects USING btree (relation) WHERE is_missing'),
