@@ -121,7 +121,7 @@ pub fn of_witness(report: &StatusReport, durability: &DurabilityPolicy) -> Check
 fn check_of(finding: &Finding) -> &'static str {
     use FindingCode as Code;
     match finding.code.known() {
-        Some(Code::PlainSequence | Code::SequenceEnds) => "sequences",
+        Some(Code::PartitionedBySequence | Code::PlainSequence | Code::SequenceEnds) => "sequences",
         Some(
             Code::SettingDrift
             | Code::RestartPending

@@ -71,6 +71,7 @@ pub enum FindingCode {
     WraparoundNear,
     DeadlineExpired,
     SpoolFilling,
+    PartitionedBySequence,
     PeerUnreachable,
     PlainSequence,
     ProviderUnreachable,

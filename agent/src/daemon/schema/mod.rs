@@ -7,6 +7,7 @@ pub mod lease;
 pub mod locks;
 pub mod order;
 mod owners;
+mod partitions;
 mod ranges;
 mod report;
 mod servers;
@@ -27,6 +28,7 @@ pub async fn run_jobs(node: Arc<SchemaContext>) {
         indexes::run(&node),
         order::run(&node),
         owners::run(&node),
+        partitions::run(&node),
         ranges::run(&node),
         servers::run(&node),
         statistics::run(&node),

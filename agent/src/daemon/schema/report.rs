@@ -101,6 +101,7 @@ pub fn schema_findings(node: &SchemaContext) -> Vec<Finding> {
     });
     let mut findings: Vec<Finding> = failed.chain(progress).collect();
     findings.extend(set_aside::set_aside_findings(&node.for_rows));
+    findings.extend(node.schema.partition_findings());
     findings.extend(super::views::view_findings(node));
     findings.extend(super::structure::difference_finding(node));
     findings.extend(super::ranges::overlap_finding(node));

@@ -1,6 +1,7 @@
 //! The schema lease, and what other nodes' schema changes have left to do.
 
 use super::schema_votes::SchemaVotes;
+use pgaa_core::finding::Finding;
 use pgaa_core::ids::NodeId;
 use std::collections::BTreeMap;
 use tokio::sync::watch;
@@ -20,6 +21,7 @@ pub struct SchemaState {
     pub votes: SchemaVotes,
     index_work: watch::Sender<IndexWork>,
     stale_views: watch::Sender<BTreeMap<String, String>>,
+    partition_findings: watch::Sender<Vec<Finding>>,
     differing_member: watch::Sender<Option<NodeId>>,
     differences: watch::Sender<Option<String>>,
     overlapping: watch::Sender<Vec<String>>,
@@ -31,6 +33,7 @@ impl SchemaState {
             votes,
             index_work: Default::default(),
             stale_views: Default::default(),
+            partition_findings: Default::default(),
             differing_member: Default::default(),
             differences: Default::default(),
             overlapping: Default::default(),
@@ -60,6 +63,15 @@ impl SchemaState {
         stale_views: BTreeMap<String, String>,
     ) -> BTreeMap<String, String> {
         self.stale_views.send_replace(stale_views)
+    }
+
+    /// The tables whose partitions don't take the keys of all nodes.
+    pub fn partition_findings(&self) -> Vec<Finding> {
+        self.partition_findings.borrow().clone()
+    }
+
+    pub fn set_partition_findings(&self, findings: Vec<Finding>) {
+        self.partition_findings.send_replace(findings);
     }
 
     /// The member that has another schema, because it has run the same changes in another order.

@@ -8,6 +8,7 @@ pub(super) mod indexes;
 pub(super) mod lease;
 pub mod lock_holders;
 pub(super) mod order;
+mod partitions;
 pub(super) mod roles;
 pub(super) mod sequences;
 pub(super) mod view_queue;

@@ -57,6 +57,7 @@ const FILES: &[Sql] = files![
     "sequences/spread",
     "sequences/restored",
     "sequences/setval",
+    "sequences/partitions",
     "capture/classify",
     "capture/refusals",
     "capture/unreplicable",

@@ -108,6 +108,7 @@ fn generic_summary(code: FindingCode) -> Option<&'static str> {
         | Code::NotReady
         | Code::NotificationsQueued
         | Code::ClusterSplit
+        | Code::PartitionedBySequence
         | Code::PeerUnreachable
         | Code::PlainSequence
         | Code::ProviderUnreachable

@@ -1,6 +1,7 @@
 //! No value of a sequence is given twice: see `docs/design/sequences.md`.
 
 mod events;
+mod partitions;
 
 use crate::home::{HOME_MODE, await_home};
 use crate::last_write::await_rows;

@@ -79,6 +79,7 @@ fn keep_later(
         remote: Some(row),
         index: Some(&conflicting.index),
         collides: true,
+        is_refused: false,
     });
     let merged = table.complete(
         key,

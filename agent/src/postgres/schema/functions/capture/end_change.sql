@@ -67,6 +67,7 @@ BEGIN
         END IF;
     ELSIF NOT applied AND (pgaa.names_no_objects(tag) OR found.permanent > 0) THEN
         PERFORM pgaa.publish_change(tag, pgaa.statement_text(), found.objects, found.created, found.temporary > 0);
+        PERFORM pgaa.warn_of_partitions(found.objects) WHERE tag IN ('CREATE TABLE', 'ALTER TABLE', 'CREATE SCHEMA');
     END IF;
     IF found.constrained IS NOT NULL AND EXISTS (SELECT FROM pgaa.invalid_index) THEN
         PERFORM pgaa.follow_invalid_indexes(tag);
