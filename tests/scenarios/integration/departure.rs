@@ -114,6 +114,25 @@ fn the_last_write_wins_although_its_node_or_the_other_is_resynchronised() -> Res
 }
 
 #[test]
+fn two_nodes_that_lack_changes_take_turns_and_keep_their_last_writes() -> Result<()> {
+    play_with(TOKENS, |cluster, all @ [a, b, c]| {
+        cluster.net.isolate(a.name())?;
+        a.application_sql("delete from token")?;
+        for (node, id) in [(b, 1), (c, 2)] {
+            node.application_sql(&format!(
+                "update token set state = 'renewed{id}' where id = {id}"
+            ))?;
+            drop_slot(a, &slot(a, node)?)?;
+        }
+        cluster.net.heal()?;
+        was_recreated(cluster, b)?;
+        was_recreated(cluster, c)?;
+        await_answer(cluster, &all, ALL_TOKENS, "1|renewed1 2|renewed2")?;
+        await_admin_answer(cluster, &all, INCIDENTS, "")
+    })
+}
+
+#[test]
 fn a_last_write_that_the_others_cannot_get_becomes_an_incident() -> Result<()> {
     play_with(TOKENS, |cluster, all @ [a, b, _]| {
         let writes = [

@@ -36,12 +36,21 @@ pub(super) fn hide_stale_rows(nodes: &[NodeId], states: &mut [RowState]) {
 /// Do the staying nodes lack this version although it is the last write? They must have had a reason to discard it.
 /// Otherwise they have applied it, and something that its author has missed has removed it, such as a `TRUNCATE`.
 fn was_discarded(nodes: &[NodeId], states: &[RowState], version: Stamp, is_merged: bool) -> bool {
-    let staying = || states.iter().filter(|one| !one.is_departing);
-    let is_newest = staying().all(|one| one.row.and_then(|row| row.stamp) < Some(version));
-    let was_refused = staying().any(|one| one.has_skipped_after(version));
+    let is_newest = states.iter().all(|one| {
+        let stamp = one.row.and_then(|row| row.stamp);
+        stamp < Some(version) || one.is_departing && stamp == Some(version)
+    });
+    let others = || {
+        let others = nodes
+            .iter()
+            .zip(states)
+            .filter(|it| *it.0 != version.author);
+        others.map(|(_, one)| one)
+    };
+    let was_refused = others().any(|one| one.has_skipped_after(version));
     // In a merged table a delete defeats every concurrent update.
     let found_no_row = !is_merged
-        && staying().any(|one| one.deleted_us.is_some() || one.deletes_since_us.is_some());
+        && others().any(|one| one.deleted_us.is_some() || one.deletes_since_us.is_some());
     is_newest && (was_refused || found_no_row) && !deleted_later(nodes, states, version)
 }
 

@@ -7,7 +7,7 @@ use crate::daemon::state::context::RowsContext;
 use crate::peer::{CheckAnswer, CompareAnswer, RowCheckRequest, TableCompareRequest};
 use futures_util::future::try_join_all;
 use pgaa_core::cluster::reachability::Reach;
-use pgaa_core::cluster::record::NodeRecord;
+use pgaa_core::cluster::record::{EdgeState, NodeRecord};
 use pgaa_core::cluster::roster::Roster;
 use pgaa_core::cluster::state::NodeState;
 use pgaa_core::ids::NodeId;
@@ -53,6 +53,15 @@ pub fn is_refused(roster: &Roster, node: NodeId) -> bool {
     roster.records.values().any(|other| other.refuses(node))
 }
 
+/// Does a stream other than that of `but` stand still on this member until it is resynchronised, or an operator acts?
+fn is_held_back(record: &NodeRecord, but: NodeId) -> bool {
+    let mut edges = record
+        .edges
+        .iter()
+        .filter(|(provider, _)| **provider != but);
+    edges.any(|(_, edge)| edge.state == EdgeState::NeedsResync || !edge.command.is_empty())
+}
+
 /// Members that are ready, or leave, and answer; this node first.
 pub struct Participants<'a> {
     node: &'a Arc<RowsContext>,
@@ -75,7 +84,8 @@ impl<'a> Participants<'a> {
         Participants::gather_with(node, None)
     }
 
-    /// The participants for a node that is about to be emptied, or to leave.
+    /// The participants for a node that is about to be emptied, or to leave. Other members may lack changes too, and wait
+    /// for their turn. No fence would reach them, so they count as departing as well.
     pub fn gather_as_departing(node: &'a Arc<RowsContext>) -> Participants<'a> {
         Participants::gather_with(node, Some(node.id())).0
     }
@@ -102,7 +112,8 @@ impl<'a> Participants<'a> {
             let name = &record.name;
             let up = record.node == node.id() || reach.get(&record.node) == Some(&Reach::Up);
             let is_member = matches!(record.state, NodeState::Ready | NodeState::Leaving);
-            let is_departing = Some(record.node) == departing
+            let is_departing = departing
+                .is_some_and(|me| record.node == me || is_member && is_held_back(record, me))
                 || record.state == NodeState::Resyncing && !is_refused(&roster, record.node);
             if !is_member {
                 left_out.push(format!("{name} is {}", record.state.label()));

@@ -45,6 +45,10 @@ pub async fn judge_before_departure(node: &Arc<RowsContext>, departure: Departur
     if let Some(name) = node.cluster.with_roster(has_joined).flatten() {
         bail!("{name} can't be asked for its conflicts with this node; see: pgaa-agent node list");
     }
+    ensure!(
+        departure == Departure::Leave || !participants.nodes().is_empty(),
+        "no member applies the changes of all others; see: pgaa-agent topology"
+    );
     let arrived = participants.await_changes_of(&[node.id()]).await;
     arrived.map_err(to_error)?;
     node.postgres.rows.queue_own_deletes(None).await?;
@@ -57,12 +61,12 @@ pub async fn judge_before_departure(node: &Arc<RowsContext>, departure: Departur
 async fn judge_queues(participants: &Participants<'_>, departure: Departure) -> Result<usize> {
     let (node, mut decided) = (participants.node(), 0);
     let tables = node.postgres.rows.replicated_keys().await?;
-    let members = participants.nodes().into_iter();
-    for server in members
-        .map(|it| member_server(node, it))
-        .chain([own_server(node)])
-    {
-        let (server, mut cursor) = (server?, QueueCursor::default());
+    for member in [participants.nodes(), participants.departing()].concat() {
+        let server = match member == node.id() {
+            true => own_server(node)?,
+            false => member_server(node, member)?,
+        };
+        let mut cursor = QueueCursor::default();
         while let Some(page) = server.queued_keys(&mut cursor).await? {
             for (table, mut keys) in page {
                 keys.retain(|key| tables.get(&table).is_some_and(|it| it.len() == key.len()));
