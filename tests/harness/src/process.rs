@@ -9,6 +9,7 @@ use nix::unistd::Pid;
 use pgaa_agent::clock::Clocks;
 use std::fs;
 use std::process::{Child, Command, Stdio};
+use std::sync::{LazyLock, mpsc};
 use std::thread::sleep;
 use std::time::Duration;
 
@@ -29,15 +30,30 @@ pub struct Daemon {
     name: String,
 }
 
+/// The tests' programs die with the thread that has started them, so one thread that never ends starts them all.
+fn spawn_for_good(mut command: Command) -> Result<Child> {
+    type Job = Box<dyn FnOnce() + Send>;
+    static JOBS: LazyLock<mpsc::Sender<Job>> = LazyLock::new(|| {
+        let (jobs, queue) = mpsc::channel::<Job>();
+        std::thread::spawn(move || queue.into_iter().for_each(|job| job()));
+        jobs
+    });
+    let (result, started) = mpsc::channel();
+    let job = Box::new(move || drop(result.send(command.spawn())));
+    JOBS.send(job)
+        .ok()
+        .context("the starting thread has ended")?;
+    Ok(started.recv()??)
+}
+
 impl Daemon {
-    /// Starts it, with all its output appended to a file.
+    /// Starts it, with all its output appended to a file. That uses the command up.
     pub fn spawn(name: &str, command: &mut Command, log: &Path) -> Result<Daemon> {
         command
             .stdout(Stdio::from(log_file(log)?))
             .stderr(Stdio::from(log_file(log)?));
-        let child = command
-            .spawn()
-            .with_context(|| format!("{name} can't be started"))?;
+        let command = std::mem::replace(command, Command::new(""));
+        let child = spawn_for_good(command).with_context(|| format!("{name} can't be started"))?;
         Ok(Daemon {
             child,
             name: name.to_owned(),
