@@ -4,6 +4,7 @@
 
 use crate::user_data::FileEntry;
 use clap::ValueEnum;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
 
 /// A line with `@NAME@` is repeated for each node.
@@ -24,9 +25,15 @@ global
     hard-stop-after 2s
 ";
 
-/// When a local node is back, connections leave the other site, so that this site's rows have one writer again.
+/// Only one node says yes to a site's route, except during a partition or beside agents before 0.6.0. Local nodes win then.
 const LOCAL_OPTIONS: &str = " on-marked-up shutdown-backup-sessions";
-const REMOTE_OPTIONS: &str = " backup inter 1s fastinter 500ms";
+const REMOTE_OPTIONS: &str = " backup fastinter 500ms";
+
+/// The route of a site's home.
+fn site_route(site: &str) -> String {
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
+    format!("/home/site?name={}", utf8_percent_encode(site, ESCAPED))
+}
 
 /// What `pgaa-agent balancer` prints.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
@@ -89,7 +96,10 @@ impl Balancer {
             .replace("@RESOLVE@", resolve)
             .replace(
                 "@HOME@",
-                self.site.as_ref().map_or("/home", |_| "/home/site"),
+                &self
+                    .site
+                    .as_deref()
+                    .map_or_else(|| "/home".to_owned(), site_route),
             );
         let expand = |line: &str| {
             if line.contains("@NAME@") {
@@ -221,7 +231,8 @@ resolvers containers
                 format!("    server db1 10.0.0.11:5432{REMOTE_OPTIONS}")
             ]
         );
-        assert!(text.contains("GET /home/site\n") && !text.contains('@'));
+        assert!(text.contains("GET /home/site?name=fra\n") && !text.contains('@'));
+        assert_eq!(site_route("a b#\n"), "/home/site?name=a%20b%23%0A");
     }
 
     #[test]

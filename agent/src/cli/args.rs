@@ -530,10 +530,17 @@ pub enum TokenCommand {
 /// `home`
 #[derive(Debug, Subcommand)]
 pub enum HomeCommand {
-    /// Make another node the home; needs writes.mode or writes.home_roles
+    /// Make another node the home
+    ///
+    /// The new home first applies all that the old one has written. If no home is enforced, the node also becomes the
+    /// home of its site.
     Move {
         /// Its name or ID
         node: String,
+        /// Run on that node, if it reports `no_home` and no home is enforced: take over without the commits that it
+        /// lacks. Those that arrive later and conflict become incidents
+        #[arg(long)]
+        force: bool,
     },
 }
 

@@ -179,9 +179,11 @@ fn dispatch_command(global: Global, command: Command) -> Result<Exit, CommandFai
         Command::Dump => restore::run_dump(g),
         Command::Conflict(command) => run_conflict_command(g, command),
         Command::Node(command) => run_node_command(g, command),
-        Command::Home(args::HomeCommand::Move { node }) => {
-            run_blocking(acting::run_act(g, Act::HomeMove { node }, Output::Text))
-        }
+        Command::Home(args::HomeCommand::Move { node, force }) => run_blocking(acting::run_act(
+            g,
+            Act::HomeMove { node, force },
+            Output::Text,
+        )),
         Command::Bootstrap(arguments) => run_blocking(run_bootstrap_command(g, arguments)),
         Command::Config(command) => config::run_config(g, command),
         Command::Connection(OutputArg { output }) => run_blocking(acting::run_act(

@@ -118,7 +118,7 @@ async fn start_agent(
 ) -> anyhow::Result<Agent> {
     let clocks = Clocks::start();
     upgrade::refuse_downgrade(&config.loaded().settings).await?;
-    let node = Arc::new(DaemonContext::open(config, clocks)?);
+    let node = Arc::new(DaemonContext::open(config, clocks, &process.homes)?);
     let start = format!(
         "agent {} of node {} ({}) started, generation {}",
         env!("CARGO_PKG_VERSION"),
@@ -157,8 +157,14 @@ impl Agent {
         if next.is_none() {
             systemd.stopping();
         }
+        if next.is_none() && ended.is_none() {
+            failover::drain::before_agent_stops(&node.for_failover).await;
+        }
         self.stop.send_replace(true);
         self.tasks.shutdown().await;
+        if next.is_some() {
+            pings::announce_restart(&node.for_failover).await;
+        }
         failover::lease::cover_restart(&node.for_failover).await;
         node.cluster.store_roster();
         crate::durable::await_writes();
@@ -354,6 +360,7 @@ fn spawn_member_tasks(tasks: &mut Tasks, node: &DaemonContext) {
             task_with(for_cluster, membership::finish_abandoned),
         ),
         ("home", task_with(&node.for_failover, failover::lease::run)),
+        ("homes", task_with(&node.for_failover, failover::home::run)),
         (
             "admission",
             task_with(&node.for_failover, failover::admission::run),
@@ -388,7 +395,7 @@ fn spawn_member_tasks(tasks: &mut Tasks, node: &DaemonContext) {
 
 /// A witness runs only the tasks that need no server.
 fn runs_here(node: &DaemonContext, task: &str) -> bool {
-    const OF_A_WITNESS: [&str; 15] = [
+    const OF_A_WITNESS: [&str; 16] = [
         "address",
         "answers",
         "clocks",
@@ -396,6 +403,7 @@ fn runs_here(node: &DaemonContext, task: &str) -> bool {
         "founding",
         "gossip",
         "home",
+        "homes",
         "join",
         "keys",
         "leases",

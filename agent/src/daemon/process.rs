@@ -4,25 +4,20 @@
 //! a runtime of their own.
 
 use super::state::context::DaemonContext;
+use super::state::homes::{FIRST_OBSERVATION_MAX, HAND_OVER_MAX, HomesState};
 use crate::telemetry::{probes, readiness};
 use anyhow::Context;
 use parking_lot::Mutex;
 use pgaa_core::failover::home_lease::Readiness;
 use pgaa_core::status::StatusReport;
 use std::net::{SocketAddr, TcpListener};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::runtime::{Builder, Handle};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Notify, watch};
 use tokio::task::AbortHandle;
 use tokio::time::timeout;
-
-/// How long the old agent's answers hold until the new one's first observation, which reads the whole catalog.
-const FIRST_OBSERVATION_MAX: Duration = Duration::from_secs(30);
-
-/// How long they hold after that, while the new agent has yet to hear from its peers.
-const HAND_OVER_MAX: Duration = Duration::from_secs(5);
 
 /// The process.
 pub struct Process {
@@ -31,6 +26,8 @@ pub struct Process {
     pub stop: watch::Receiver<bool>,
     /// Notified by `SIGHUP`.
     pub hangup: Arc<Notify>,
+    /// The homes that no lease enforces. The answers to load balancers come from here.
+    pub homes: OnceLock<Arc<HomesState>>,
     probes: Mutex<Option<Probes>>,
 }
 
@@ -58,6 +55,7 @@ impl Process {
             runtime: runtime.handle().clone(),
             stop,
             hangup: Arc::default(),
+            homes: OnceLock::new(),
             probes: Mutex::default(),
         };
         let hangup = Arc::clone(&process.hangup);
@@ -145,7 +143,7 @@ impl Process {
 /// Keeps the old agent's last report valid while the server commits. Returns when the lease has moved.
 async fn renew_report(node: &DaemonContext, old: &watch::Sender<Arc<StatusReport>>) {
     let (report, context) = (Arc::clone(&old.borrow()), &node.for_failover);
-    if readiness::is_home(&report, Duration::ZERO, false) {
+    if readiness::is_home(&report, Duration::ZERO) {
         context.home_lease.set_readiness(Readiness::Able);
     }
     let holder = || context.home_lease.view().0.home;

@@ -74,6 +74,8 @@ pub enum EventKind {
     UpgradeFinished,
     /// This node is now the home of the mesh.
     HomeTaken,
+    /// This node has taken the home of a site over, its own or as a stand-in.
+    SiteHomeTaken,
     /// Applications are moving to other nodes, because this node is leaving or PostgreSQL is stopping.
     Draining,
     /// `node restart` restarted PostgreSQL.
@@ -284,6 +286,7 @@ impl EventKind {
             | Self::AddressChanged
             | Self::UpgradeFinished
             | Self::HomeTaken
+            | Self::SiteHomeTaken
             | Self::Draining
             | Self::CopiesRestored
             | Self::TablesEmptied

@@ -306,7 +306,11 @@ impl wire::mesh_server::Mesh for MeshService {
 
     async fn ping(&self, request: Request<wire::PingRequest>) -> Reply<wire::PingReply> {
         let from = caller(&request)?;
-        let generation = self.host.ping(from, request.into_inner().generation).await;
-        Ok(Response::new(wire::PingReply { generation }))
+        let wire::PingRequest { generation, homes } = request.into_inner();
+        let generation = self.host.ping(from, generation).await;
+        let theirs = homes.map(convert::decode_home_envelope).transpose()?;
+        let ours = theirs.and_then(|it| self.host.exchange_homes(from, it));
+        let homes = ours.as_ref().map(convert::encode_home_envelope);
+        Ok(Response::new(wire::PingReply { generation, homes }))
     }
 }

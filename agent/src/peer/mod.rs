@@ -23,9 +23,9 @@ pub use peers::{PeerError, Peers};
 pub use server::{ServeError, serve_peers};
 pub use types::{
     AuthorityAnswer, CallerWrites, CatalogAnswer, CatalogTable, CheckAnswer, CompareAnswer,
-    ConfigRequest, Enrolled, KeylessAnswer, KeylessCheckRequest, KeysAnswer, MembershipAnswer,
-    MembershipQuestion, MembershipRequest, MeshHost, PairingAnswer, PairingHost, PairingQuestion,
-    ProcessClaim, Refusal, RowCheckRequest, SentKeys, TableCompareRequest,
+    ConfigRequest, Enrolled, HomeEnvelope, KeylessAnswer, KeylessCheckRequest, KeysAnswer,
+    MembershipAnswer, MembershipQuestion, MembershipRequest, MeshHost, PairingAnswer, PairingHost,
+    PairingQuestion, ProcessClaim, Refusal, RowCheckRequest, SentKeys, TableCompareRequest,
 };
 
 /// Version of the pairing protocol; both sides must speak the same.

@@ -518,11 +518,28 @@ impl Peers {
         address: SocketAddr,
         generation: u64,
     ) -> Result<u64, PeerError> {
-        let call = async |mut stub: Stub| stub.ping(wire::PingRequest { generation }).await;
+        let request = wire::PingRequest {
+            generation,
+            homes: None,
+        };
+        let call = async |mut stub: Stub| stub.ping(request).await;
         Ok(self
             .call((node, address), CALL_TIMEOUT, call)
             .await?
             .generation)
+    }
+
+    /// A ping with an envelope: see [`super::MeshHost::exchange_homes`]. An agent before 0.6.0 returns none.
+    pub async fn exchange_homes(
+        &self,
+        to: (NodeId, SocketAddr),
+        generation: u64,
+        ours: &super::HomeEnvelope,
+    ) -> Result<Option<super::HomeEnvelope>, PeerError> {
+        let homes = Some(convert::encode_home_envelope(ours));
+        let call = async |mut stub: Stub| stub.ping(wire::PingRequest { generation, homes }).await;
+        let theirs = self.call(to, CALL_TIMEOUT, call).await?.homes;
+        Ok(theirs.map(convert::decode_home_envelope).transpose()?)
     }
 }
 

@@ -9,6 +9,7 @@ use pgaa_core::clock::pair::Instants;
 use pgaa_core::cluster::membership::{MemberChange, MemberVerdict, VoteRequest};
 use pgaa_core::cluster::mesh_config::{AppliedConfig, MeshConfig};
 use pgaa_core::cluster::roster::Roster;
+use pgaa_core::failover::home::HomeMessage;
 use pgaa_core::failover::home_lease;
 use pgaa_core::founding::{Hello, Request, Response};
 use pgaa_core::ids::{KeyPrint, LineageId, Name, NodeId};
@@ -436,7 +437,7 @@ pub trait MeshHost: Send + Sync + 'static {
         caller: CallerWrites,
     ) -> Result<home_lease::HomeResponse, Refusal>;
 
-    /// Hands the lease of the home over to another member.
+    /// Hands the lease of the home over to another member. Without a lease, this node is that member, and takes over.
     async fn move_home(&self, to: NodeId) -> Result<(), Refusal>;
 
     /// Does what is asked about the settings, and returns how far they are applied.
@@ -447,6 +448,24 @@ pub trait MeshHost: Send + Sync + 'static {
 
     /// `from` is alive and started its agent so often; answers with the same of this node.
     async fn ping(&self, from: NodeId, generation: u64) -> u64;
+
+    /// Takes the envelope that came with a ping, and returns this node's.
+    fn exchange_homes(&self, from: NodeId, theirs: HomeEnvelope) -> Option<HomeEnvelope>;
+}
+
+/// A member's state in the hand-over of homes that no lease enforces.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct HomeEnvelope {
+    /// Random for each start of the sender's process.
+    pub process: u64,
+    /// Rises with each envelope of that process. Requests and replies overtake each other.
+    pub number: u64,
+    /// Has the receiver answered the sender recently?
+    pub hears_receiver: bool,
+    /// `None` while the sender decides nothing.
+    pub message: Option<HomeMessage>,
+    /// How far the sender has the changes of servers that are down.
+    pub received: home_lease::Positions,
 }
 
 /// The `[writes]` of a member that asks about the home.

@@ -5,7 +5,7 @@
 
 use super::balancers::Balancers;
 use super::page::{self, History};
-use super::readiness::{LOOP_AGE_MAX, is_home, lag_max, unready_reason};
+use super::readiness::{LOOP_AGE_MAX, home_probe, lag_max, unready_reason};
 use super::{metrics, origin};
 use crate::clock::Clocks;
 use crate::control::READERS_GROUP;
@@ -23,6 +23,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use log::debug;
 use parking_lot::Mutex;
+use pgaa_core::failover::home::{Answer, HomeKey, Probe};
 use pgaa_core::status::StatusReport;
 use pgaa_core::time::{Mono, Wall};
 use std::convert::Infallible;
@@ -86,10 +87,10 @@ pub async fn run(
                 history.lock().note(turned_at, &status.borrow());
             }
             accepted = listener.accept(), if connections.len() < CONNECTIONS_MAX => match accepted {
-                Ok((stream, _)) => {
+                Ok((stream, from)) => {
                     let report = status.borrow().clone();
                     let (site, history) = (Arc::clone(&site), Arc::clone(&history));
-                    let view = ServedView { report, turned_at, site, history };
+                    let view = ServedView { from: from.ip(), report, turned_at, site, history };
                     connections.spawn(serve_connection(stream, view));
                 }
                 Err(error) => {
@@ -105,6 +106,7 @@ pub async fn run(
 
 /// The data that one connection is served from.
 struct ServedView {
+    from: std::net::IpAddr,
     report: Arc<StatusReport>,
     turned_at: Mono,
     site: Arc<Site>,
@@ -144,6 +146,9 @@ fn route_request(request: &Request<Incoming>, view: &ServedView) -> Response<Ful
     }
     let now = view.site.clocks.mono();
     let age = now.since(view.turned_at);
+    if let Some(probe) = home_probe(uri) {
+        return home_response(&probe, view, age);
+    }
     match uri.path() {
         "/" => {
             let events = view.site.host.events().since(Wall(0));
@@ -167,14 +172,6 @@ fn route_request(request: &Request<Incoming>, view: &ServedView) -> Response<Ful
                 &view.report,
                 view.site.balancers.readiness_age(age, now),
                 uri.query(),
-            )
-        }
-        path @ ("/home" | "/home/site") => {
-            view.site.balancers.note_probe(now);
-            home_response(
-                &view.report,
-                view.site.balancers.home_age(&view.report, age, now),
-                path == "/home/site",
             )
         }
         "/status" if view.site.serves_status => match serde_json::to_string(view.report.as_ref()) {
@@ -234,14 +231,19 @@ fn readiness_response(
     }
 }
 
-fn home_response(report: &StatusReport, age: Duration, of_site: bool) -> Response<Full<Bytes>> {
-    if is_home(report, age, of_site) {
+fn home_response(probe: &Probe, view: &ServedView, age: Duration) -> Response<Full<Bytes>> {
+    let (report, balancers, now) = (&view.report, &view.site.balancers, view.site.clocks.mono());
+    balancers.note_probe(now);
+    let age = balancers.readiness_age(age, now);
+    if balancers.answer_home(probe, view.from, report, age) == Answer::Yes {
         return text_response(StatusCode::OK, "this node\n".to_owned());
     }
-    let home = if of_site {
-        report.home.site
-    } else {
-        report.home.mesh
+    let home = match probe {
+        Probe::UnnamedSite => report.home.site,
+        Probe::Home(HomeKey::Site(name)) if report.home.sites.contains_key(name) => {
+            report.home.sites[name]
+        }
+        Probe::Home(_) | Probe::LastResort => report.home.mesh,
     };
     let member = report.members.iter().find(|m| Some(m.node) == home);
     let message = member.map_or("none", |member| &member.name);

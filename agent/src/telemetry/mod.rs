@@ -12,6 +12,6 @@ pub mod probes;
 pub(crate) mod readiness;
 mod systemd;
 
-pub use balancers::{Balancers, ProbeAnswer};
+pub use balancers::{Balancers, SharedKeeper};
 pub use log::init as init_log;
 pub use systemd::Systemd;

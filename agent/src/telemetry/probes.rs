@@ -1,11 +1,11 @@
-//! Yes and no for load balancers: `/readyz`, `/home`, `/home/site`, `/writable` and `/livez`, on an address of their own.
+//! Yes and no for load balancers: `/readyz`, `/home`, `/home/site[/NAME]`, `/writable` and `/livez`, on an address of their own.
 //!
 //! Anybody may ask, so nothing else is said here, and a client can cost little: one request of a few kilobytes
 //! within two seconds on each connection. When there are too many connections the oldest ends, so that a
 //! client that holds its connections open never keeps a load balancer out.
 
-use super::balancers::{Balancers, ProbeAnswer};
-use super::readiness::{LOOP_AGE_MAX, is_home, is_writable, lag_max, unready_reason};
+use super::balancers::Balancers;
+use super::readiness::{LOOP_AGE_MAX, home_probe, is_writable, lag_max, unready_reason};
 use crate::clock::Clocks;
 use bytes::Bytes;
 use http::header::{CACHE_CONTROL, CONNECTION, CONTENT_TYPE, HeaderValue};
@@ -16,6 +16,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use log::debug;
+use pgaa_core::failover::home::{Answer, Probe};
 use pgaa_core::status::StatusReport;
 use pgaa_core::time::Mono;
 use std::collections::VecDeque;
@@ -63,7 +64,7 @@ pub async fn run(
             accepted = listener.accept() => match accepted {
                 Ok((stream, from)) => {
                     let report = status.borrow().clone();
-                    let view = ProbeView { report, turned_at, clocks, balancers: Arc::clone(&balancers) };
+                    let view = ProbeView { from: from.ip(), report, turned_at, clocks, balancers: Arc::clone(&balancers) };
                     open.admit(from.ip(), tokio::spawn(serve_connection(stream, view)).abort_handle());
                     sleep(ACCEPT_PAUSE).await;
                 }
@@ -83,7 +84,7 @@ pub fn gives_same_answers(one: &StatusReport, other: &StatusReport) -> bool {
     let answers = |it: &StatusReport| {
         (
             unready_reason(it, Duration::ZERO, None).is_none(),
-            it.home,
+            it.home.clone(),
             it.node.behind_ms.is_some(),
         )
     };
@@ -113,6 +114,7 @@ impl Connections {
 
 /// The data that one connection is served from.
 struct ProbeView {
+    from: IpAddr,
     report: Arc<StatusReport>,
     turned_at: Mono,
     clocks: Clocks,
@@ -148,41 +150,29 @@ fn probe_status(method: &Method, uri: &Uri, view: &ProbeView) -> StatusCode {
             StatusCode::SERVICE_UNAVAILABLE
         };
     }
-    let (report, no) = match view.balancers.answer() {
-        ProbeAnswer::Now => (Arc::clone(&view.report), StatusCode::SERVICE_UNAVAILABLE),
-        ProbeAnswer::Before(report) => (report, StatusCode::SERVICE_UNAVAILABLE),
-        // HAProxy leaves the open connections alone then (disable-on-404).
-        ProbeAnswer::Avoid => (Arc::clone(&view.report), StatusCode::NOT_FOUND),
-    };
-    let yes = match uri.path() {
-        "/readyz" => {
-            view.balancers.note_probe(now);
+    let (report, balancers) = (&view.report, &view.balancers);
+    let age = balancers.readiness_age(age, now);
+    let answer = match (home_probe(uri), uri.path()) {
+        (Some(probe), _) => balancers.answer_home(&probe, view.from, report, age),
+        (None, "/readyz") => {
             let Ok(lag_max) = lag_max(uri.query()) else {
                 return StatusCode::BAD_REQUEST;
             };
-            unready_reason(&report, view.balancers.readiness_age(age, now), lag_max).is_none()
+            balancers.answer(unready_reason(report, age, lag_max).is_none())
         }
-        path @ ("/home" | "/home/site") => {
-            view.balancers.note_probe(now);
-            is_home(
-                &report,
-                view.balancers.home_age(&report, age, now),
-                path == "/home/site",
-            )
+        (None, "/writable") if uri.query() == Some("without_home") => {
+            balancers.answer_home(&Probe::LastResort, view.from, report, age)
         }
-        "/writable" => {
-            view.balancers.note_probe(now);
-            is_writable(&report, view.balancers.readiness_age(age, now))
-                && (uri.query() != Some("without_home") || report.home.mesh.is_none())
-        }
+        (None, "/writable") => balancers.answer(is_writable(report, age)),
         // Not 404, which means something else here.
-        _ => return StatusCode::BAD_REQUEST,
+        (None, _) => return StatusCode::BAD_REQUEST,
     };
-    // A drain begins before the report shows it.
-    if yes && no != StatusCode::NOT_FOUND {
-        StatusCode::OK
-    } else {
-        no
+    balancers.note_probe(now);
+    match answer {
+        Answer::Yes => StatusCode::OK,
+        // HAProxy leaves the open connections alone then (disable-on-404).
+        Answer::Avoid => StatusCode::NOT_FOUND,
+        Answer::No => StatusCode::SERVICE_UNAVAILABLE,
     }
 }
 
@@ -191,7 +181,7 @@ fn probe_response(status: StatusCode) -> Response<Full<Bytes>> {
         StatusCode::OK => "yes\n",
         StatusCode::METHOD_NOT_ALLOWED => "only GET and HEAD\n",
         StatusCode::BAD_REQUEST => {
-            "there are /readyz, /home, /home/site, /writable and /livez; max_lag has to be like 2s or 500ms\n"
+            "there are /readyz, /home, /home/site, /home/site/NAME, /writable and /livez; max_lag has to be like 2s or 500ms\n"
         }
         _ => "no\n",
     };

@@ -1,7 +1,10 @@
 //! The answers for load balancers, from the published report: can applications write here, and is this the
 //! home?
 
+use http::Uri;
+use percent_encoding::percent_decode_str;
 use pgaa_core::cluster::state::NodeState;
+use pgaa_core::failover::home::{HomeKey, Probe};
 use pgaa_core::status::{EnforcedFor, StatusReport};
 use std::time::Duration;
 
@@ -61,18 +64,31 @@ pub fn lag_max(query: Option<&str>) -> Result<Option<Duration>, ()> {
 #[must_use]
 pub fn is_writable(report: &StatusReport, age: Duration) -> bool {
     report.home.enforced_for == EnforcedFor::Nobody && unready_reason(report, age, None).is_none()
-        || is_home(report, age, false)
+        || is_home(report, age)
 }
 
-/// Is this node the home of the mesh, or of its site?
+/// Does the report name this node as the home of the mesh?
 #[must_use]
-pub fn is_home(report: &StatusReport, age: Duration, of_site: bool) -> bool {
-    let home = if of_site {
-        report.home.site
-    } else {
-        report.home.mesh
+pub fn is_home(report: &StatusReport, age: Duration) -> bool {
+    report.home.mesh == Some(report.answered_by.node) && unready_reason(report, age, None).is_none()
+}
+
+/// The question, if it concerns a home. The printed balancers name their site in the query, which agents before 0.6.0 ignore.
+#[must_use]
+pub fn home_probe(uri: &Uri) -> Option<Probe> {
+    let site = |name: &str| {
+        let name = percent_decode_str(name).decode_utf8_lossy().into_owned();
+        Probe::Home(HomeKey::Site(name))
     };
-    home == Some(report.answered_by.node) && unready_reason(report, age, None).is_none()
+    let mut words = uri.query().unwrap_or_default().split('&');
+    match uri.path() {
+        "/home" => Some(Probe::Home(HomeKey::Mesh)),
+        "/home/site" => {
+            let name = words.find_map(|word| word.strip_prefix("name="));
+            Some(name.map_or(Probe::UnnamedSite, site))
+        }
+        path => path.strip_prefix("/home/site/").map(site),
+    }
 }
 
 #[cfg(test)]
@@ -132,11 +148,20 @@ mod tests {
     #[test]
     fn the_home_is_one_that_takes_writes() {
         let mut report = fixture::mesh();
-        assert!(!is_home(&report, NOW, false), "another node is");
+        assert!(!is_home(&report, NOW), "another node is");
         report.home.mesh = Some(report.answered_by.node);
-        assert!(is_home(&report, NOW, false));
-        assert!(!is_home(&report, NOW, true));
+        assert!(is_home(&report, NOW));
         report.node.withheld = Some("it restarts".to_owned());
-        assert!(!is_home(&report, NOW, false));
+        assert!(!is_home(&report, NOW));
+    }
+
+    #[test]
+    fn a_site_is_named_in_the_path_or_in_the_query() {
+        let probe = |uri| home_probe(&Uri::from_static(uri));
+        let site = Some(Probe::Home(HomeKey::Site("São Paulo".to_owned())));
+        assert_eq!(probe("/home/site/S%C3%A3o%20Paulo"), site);
+        assert_eq!(probe("/home/site?x=1&name=S%C3%A3o%20Paulo"), site);
+        assert_eq!(probe("/home/site"), Some(Probe::UnnamedSite));
+        assert_eq!(probe("/readyz"), None);
     }
 }

@@ -65,10 +65,13 @@ pub fn surface(files: &Files) -> Surface {
         }
     }
     for port in ["http", "probes"] {
-        let text = files
-            .get(&format!("src/telemetry/{port}.rs"))
-            .map_or("", String::as_str);
-        let routes = literals(text).filter(|(_, literal, _)| literal.starts_with('/'));
+        // Both ports have the routes of `readiness.rs`.
+        let texts = [port, "readiness"].map(|it| files.get(&format!("src/telemetry/{it}.rs")));
+        let routes = texts
+            .into_iter()
+            .flatten()
+            .flat_map(|it| literals(it))
+            .filter(|(_, literal, _)| literal.starts_with('/'));
         surface.extend(routes.map(|(_, route, _)| format!("route {port} {route}")));
     }
     for line in files["src/cli/exit.rs"].lines() {

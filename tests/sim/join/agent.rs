@@ -312,7 +312,7 @@ impl World {
         let outcome = self.act(node, &made);
         let memory = &mut self.nodes[node].agent.memory;
         reconcile::note_outcome(memory, &outcome, Some(&roster), now);
-        reconcile::requeue_after(&inputs, &made, &outcome, false)
+        reconcile::requeue_after(&inputs, &made, &outcome)
     }
 
     fn dsns(&self) -> BTreeMap<NodeId, String> {

@@ -273,7 +273,7 @@ impl Agent {
         self.has_planned = true;
         let published = update.and_then(|update| self.publish(turn, update));
         let outcome = act(self, turn, &dsns);
-        let pause = reconcile::requeue_after(&inputs, &self.plan, &outcome, false);
+        let pause = reconcile::requeue_after(&inputs, &self.plan, &outcome);
         if let Some(heartbeat) = published {
             memory.note_published(heartbeat, &observed);
         }

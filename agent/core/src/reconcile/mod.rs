@@ -142,25 +142,17 @@ pub fn note_outcome(
     }
 }
 
-/// How long the reconciler sleeps unless an event wakes it. `takeover_pending` says that this node
-/// is about to become the home.
+/// How long the reconciler sleeps unless an event wakes it.
 #[must_use]
-pub fn requeue_after(
-    inputs: &Inputs<'_>,
-    plan: &Plan,
-    outcome: &PlanOutcome,
-    takeover_pending: bool,
-) -> Duration {
+pub fn requeue_after(inputs: &Inputs<'_>, plan: &Plan, outcome: &PlanOutcome) -> Duration {
     let converged = plan.actions.is_empty() && plan.waiting.is_empty();
     let poll = poll_interval(inputs.roster.map_or(0, |it| it.members().len()));
     match (converged, &outcome.failure) {
-        (true, _) if takeover_pending => POLL_INTERVAL,
         (true, _) if awaits_joiner(inputs) => poll,
         (true, _) => IDLE_INTERVAL,
         (false, Some(_)) => RETRY_INTERVAL,
         (false, None) if !outcome.done.is_empty() => Duration::ZERO,
         (false, None) if join_task_works(inputs.lifecycle.stage) => JOIN_PROGRESS_INTERVAL,
-        (false, None) if takeover_pending => POLL_INTERVAL,
         (false, None) => poll,
     }
 }

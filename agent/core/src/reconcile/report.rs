@@ -118,7 +118,7 @@ pub fn build_report(inputs: &Inputs<'_>, plan: &Plan, mut around: StatusInputs) 
             .roster
             .map(|roster| cluster_row(inputs, roster, &members)),
         node: local_row(inputs, &around),
-        home: around.home,
+        home: around.home.clone(),
         edges: inputs
             .roster
             .map_or_else(Vec::new, |r| edge_rows(inputs, r, &around)),

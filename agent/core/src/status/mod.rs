@@ -26,7 +26,7 @@ use crate::rows::RowsView;
 use crate::time::Wall;
 use crate::wal_guard::DiskFacts;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Version of the JSON document.
 pub const SCHEMA_VERSION: u32 = 1;
@@ -188,12 +188,15 @@ pub struct LocalReport {
 }
 
 /// The nodes for applications that write to one node at a time, as far as this node can tell.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
 pub struct HomeReport {
     /// The home of the mesh.
     pub mesh: Option<NodeId>,
     /// The home of the reporting node's site.
     pub site: Option<NodeId>,
+    /// The home of each site that has a name. A node of another site is a stand-in. Empty if a home is enforced.
+    #[serde(default)]
+    pub sites: BTreeMap<String, Option<NodeId>>,
     /// The roles that can write only on the home.
     #[serde(default)]
     pub enforced_for: EnforcedFor,

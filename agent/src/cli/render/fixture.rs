@@ -193,7 +193,7 @@ pub fn mesh() -> StatusReport {
         home: HomeReport {
             enforced_for: pgaa_core::status::EnforcedFor::Nobody,
             mesh: Some(node(2)),
-            site: None,
+            ..HomeReport::default()
         },
         durability: None,
         flow: pgaa_core::replication::flow::FlowReport::default(),

@@ -258,7 +258,16 @@ fn describe_home_and_copies(report: &StatusReport) -> Option<String> {
             1 => "commits return when this node has them".to_owned(),
             copies => format!("commits return when {copies} nodes have them"),
         });
-    let texts: Vec<String> = [home, copies, writer].into_iter().flatten().collect();
+    let stand_ins = report.home.sites.iter().filter_map(|(site, home)| {
+        let stand_in = home.and_then(name).filter(|it| it.site != *site)?;
+        Some(format!("{} stands in for the site {site}", stand_in.name))
+    });
+    let texts = home
+        .into_iter()
+        .chain(stand_ins)
+        .chain(copies)
+        .chain(writer);
+    let texts: Vec<String> = texts.collect();
     (!texts.is_empty()).then(|| texts.join("; "))
 }
 

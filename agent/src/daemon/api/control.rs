@@ -4,7 +4,7 @@ use crate::config::WriteMode;
 use crate::control::{Act, ActOutcome, ConfigAct, ControlHost};
 use crate::daemon::cluster::membership::{self, Removal, Rotation};
 use crate::daemon::failover::drain::{self, drain_node};
-use crate::daemon::failover::lease;
+use crate::daemon::failover::home;
 use crate::daemon::health::doctor;
 use crate::daemon::local::server_conf;
 use crate::daemon::rows::{incidents, verify};
@@ -198,7 +198,10 @@ async fn perform_act(node: &Arc<DaemonContext>, act: Act) -> anyhow::Result<ActO
             let rotated = membership::rotate_keys(&node.for_cluster, how).await;
             rotated.map(ActOutcome::done)
         }
-        Act::HomeMove { node: wanted } => lease::move_to(&node.for_failover, &wanted).await,
+        Act::HomeMove {
+            node: wanted,
+            force,
+        } => home::move_to(&node.for_failover, &wanted, force).await,
         Act::RestartPostgres => config::restart::on_request(&node.for_config, false)
             .await
             .map(ActOutcome::done),

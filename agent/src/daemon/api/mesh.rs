@@ -8,7 +8,7 @@ use crate::daemon::state::schema_votes;
 use crate::events::EventKind;
 use crate::peer::{
     AuthorityAnswer, CatalogAnswer, CatalogTable, CheckAnswer, CompareAnswer, ConfigRequest,
-    KeysAnswer, MembershipAnswer, MembershipRequest, MeshHost, ProcessClaim, Refusal,
+    HomeEnvelope, KeysAnswer, MembershipAnswer, MembershipRequest, MeshHost, ProcessClaim, Refusal,
     RowCheckRequest, SentKeys, TableCompareRequest,
 };
 use crate::trust::{TokenEntry, TokenId};
@@ -227,7 +227,7 @@ impl MeshHost for MeshService {
     }
 
     async fn move_home(&self, to: NodeId) -> Result<(), Refusal> {
-        let moved = failover::lease::hand_over(&self.0.for_failover, to).await;
+        let moved = failover::home::answer_move(&self.0.for_failover, to).await;
         moved.map_err(|error| Refusal::new("not_moved", &format!("{error:#}")))
     }
 
@@ -237,6 +237,14 @@ impl MeshHost for MeshService {
 
     async fn is_silent(&self, member: NodeId) -> bool {
         failover::silence::is_silent(&self.0.for_failover, member).await
+    }
+
+    fn exchange_homes(&self, from: NodeId, theirs: HomeEnvelope) -> Option<HomeEnvelope> {
+        Some(failover::pings::answer_ping(
+            &self.0.for_failover,
+            from,
+            theirs,
+        ))
     }
 
     async fn ping(&self, _from: NodeId, _generation: u64) -> u64 {

@@ -1,16 +1,14 @@
 //! Moves applications to other nodes before this one refuses connections on purpose.
 //!
-//! First another node becomes the home. Then load balancers are turned away; open connections stay, and poolers replace
-//! them between two transactions. In the second half of `network.drain_s` the sessions that are left end, each after
-//! its transaction.
-//!
-//! An enforced home refuses writes as soon as it has handed over, so it turns the load balancers away before that.
+//! Load balancers are turned away; open connections stay, and poolers replace them between two transactions. Other nodes take this
+//! one's homes over. In the second half of `network.drain_s` the sessions that are left end, each after its transaction.
 
+use super::home::{POLL_PERIOD, POOLED_AGE_MAX, await_keeper};
 use crate::control::ActOutcome;
 use crate::daemon::state::context::FailoverContext;
 use crate::events::EventKind;
-use crate::telemetry::ProbeAnswer;
 use log::debug;
+use pgaa_core::failover::home::HomeKeeper;
 use pgaa_core::status::StatusReport;
 use pgaa_core::text::count_noun;
 use std::sync::Arc;
@@ -20,18 +18,17 @@ use tokio::time::{sleep, timeout};
 /// A load balancer asks every few seconds. Where none has asked for this long, nobody is waited for.
 const PROBED_WITHIN: Duration = Duration::from_secs(60);
 
-/// The time until a load balancer has asked the new home: the packaged example asks a node that said no four times a
-/// second.
-const HOME_SEEN: Duration = Duration::from_millis(300);
-
 /// The time until a load balancer has checked this node again: the packaged examples do so twice a second.
 const REFUSAL_SEEN: Duration = Duration::from_millis(700);
 
-/// The packaged PgBouncer closes a connection after a second, and checks the idle ones three times a second.
-const POOLED_AGE_MAX: Duration = Duration::from_millis(1700);
+/// How long a home without a lease keeps serving while its successor applies a backlog. After that, applications wait for the rest.
+const SUCCESSOR_MAX: Duration = Duration::from_secs(10);
 
-/// The interval of the check for sessions without a transaction.
-const POLL_PERIOD: Duration = Duration::from_millis(20);
+/// How long a hand-over may take beyond `network.drain_s`.
+const FENCE_MAX: Duration = Duration::from_secs(5);
+
+/// How long an agent that stops waits for its hand-overs. systemd gives it 20 s.
+const STOP_MAX: Duration = Duration::from_secs(12);
 
 /// How long systemd may take to restart a server that it was asked to restart.
 const RESTART_MAX: Duration = Duration::from_secs(15);
@@ -43,7 +40,9 @@ pub struct Drained(Arc<FailoverContext>);
 impl Drop for Drained {
     fn drop(&mut self) {
         self.0.failover.set_draining(None);
-        self.0.failover.balancers.set_answer(ProbeAnswer::Now);
+        self.0.failover.set_retired(false);
+        self.0.failover.balancers.set_avoided(false);
+        self.0.failover.homes.woken.notify_one();
         self.0.cluster.changed.notify_one();
     }
 }
@@ -62,21 +61,16 @@ pub async fn drain_node(node: &Arc<FailoverContext>, reason: &'static str) -> Dr
         .balancers
         .probed_within(PROBED_WITHIN, node.clocks.mono());
     let waits = asked && !time_limit.is_zero();
+    node.failover.balancers.set_avoided(true);
+    // An enforced home refuses writes as soon as it has handed over.
     if waits && node.home_lease.view().0.home == Some(node.id()) {
-        node.failover.balancers.set_answer(ProbeAnswer::Avoid);
         let _ = timeout(
             (time_limit / 2).min(REFUSAL_SEEN + POOLED_AGE_MAX),
             await_poolers(node),
         )
         .await;
-    } else if waits {
-        let before = Arc::clone(&node.status());
-        node.failover
-            .balancers
-            .set_answer(ProbeAnswer::Before(before));
     }
-    node.failover.set_draining(Some(reason));
-    node.cluster.changed.notify_one();
+    retire(node, reason).await;
     super::lease::await_successor(node).await;
     if waits {
         let text = format!(
@@ -84,7 +78,8 @@ pub async fn drain_node(node: &Arc<FailoverContext>, reason: &'static str) -> Dr
             time_limit.as_secs()
         );
         node.record_event(EventKind::Draining, text);
-        let left = move_away(node, time_limit).await;
+        let fenced = timeout(time_limit + FENCE_MAX, await_fences(node));
+        let (left, _) = tokio::join!(move_away(node, time_limit), fenced);
         if left > 0 {
             let sessions = count_noun(left, "session", "sessions");
             let text = format!(
@@ -93,8 +88,39 @@ pub async fn drain_node(node: &Arc<FailoverContext>, reason: &'static str) -> Dr
             node.record_event(EventKind::TransactionsCut, text);
         }
     }
-    node.failover.balancers.set_answer(ProbeAnswer::Avoid);
     drained
+}
+
+/// Returns when this node says yes for no home without a lease any more.
+async fn retire(node: &FailoverContext, reason: &'static str) {
+    node.failover.set_draining(Some(reason));
+    node.cluster.changed.notify_one();
+    node.failover.homes.woken.notify_one();
+    let _ = timeout(
+        SUCCESSOR_MAX,
+        await_keeper(node, |it| !it.awaits_successor()),
+    )
+    .await;
+    node.failover.set_retired(true);
+    node.failover.homes.woken.notify_one();
+}
+
+/// Returns when the successors have applied all that this node's applications wrote.
+async fn await_fences(node: &FailoverContext) {
+    await_keeper(node, |it| !it.is_handing_over()).await;
+}
+
+/// Load balancers can't use a server without its agent. The holder of a lease stays, because its server enforces that by itself.
+pub async fn before_agent_stops(node: &FailoverContext) {
+    let is_needed = |it: &mut HomeKeeper, _| it.awaits_successor() || it.is_handing_over();
+    if node.failover.homes.keeper.with(is_needed) {
+        node.failover.balancers.set_avoided(true);
+        let hand_over = async {
+            retire(node, "the agent stops").await;
+            await_fences(node).await;
+        };
+        let _ = timeout(STOP_MAX, hand_over).await;
+    }
 }
 
 /// Waits until poolers have closed their connections.
@@ -115,16 +141,7 @@ async fn await_poolers(node: &FailoverContext) {
 async fn move_away(node: &Arc<FailoverContext>, time_limit: Duration) -> u64 {
     let begun = node.clocks.mono();
     let passed = || node.clocks.mono().since(begun);
-    let me = node.id();
-    let mut status = node.watch_status();
-    let moved = |report: &Arc<StatusReport>| {
-        report.home.mesh.is_some_and(|home| home != me) && report.home.site != Some(me)
-    };
-    // There may be nobody who can be the home.
-    let _ = timeout(time_limit / 4, status.wait_for(moved)).await;
-    sleep(HOME_SEEN.min(time_limit / 4)).await;
-    node.failover.balancers.set_answer(ProbeAnswer::Avoid);
-    sleep((time_limit / 2).saturating_sub(passed())).await;
+    sleep(time_limit / 2).await;
     loop {
         let left = match node.postgres.instance.end_idle_sessions().await {
             Ok(left) => left,

@@ -1,12 +1,14 @@
 //! Pings each member one to five times a second, to know which answer right now. Gossip takes seconds to tell that one
 //! has gone, so that it forgives machines that stand still for a moment; applications that write to the home would wait
-//! for it.
+//! for it. Each ping also carries both members' messages about the homes.
 //!
 //! Must not decide who is the home.
 
 use crate::config::NetworkProfile;
 use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::context::FailoverContext;
+use crate::peer::HomeEnvelope;
+use futures_util::future::join_all;
 use pgaa_core::failover::home::HomePace;
 use pgaa_core::ids::NodeId;
 use std::collections::BTreeSet;
@@ -32,7 +34,6 @@ pub async fn request_all(node: Arc<FailoverContext>) {
     let mut questions = JoinSet::new();
     let mut before = BTreeSet::new();
     loop {
-        node.clocks.pulse(pace.ping_period).await;
         // None takes longer than an answer counts, so they don't pile up.
         while questions.try_join_next().is_some() {}
         for (member, address) in node.cluster.others() {
@@ -47,14 +48,49 @@ pub async fn request_all(node: Arc<FailoverContext>) {
             before = answering;
             node.cluster.changed.notify_one();
         }
+        tokio::select! {
+            () = node.clocks.pulse(pace.ping_period) => {}
+            () = node.failover.homes.message_changed.notified() => {}
+        }
     }
 }
 
 async fn ping_member(node: Arc<FailoverContext>, member: NodeId, address: SocketAddr) {
     let sent_at = node.clocks.mono();
     let generation = node.identity.generation();
-    if node.peers.ping(member, address, generation).await.is_ok() {
+    let (homes, pace) = (&node.failover.homes, home_pace(&node));
+    let (ours, asked_at) = (homes.envelope_for(member, &pace), homes.now());
+    if let Ok(theirs) = node
+        .peers
+        .exchange_homes((member, address), generation, &ours)
+        .await
+    {
+        homes.note_reply(member, theirs, asked_at, &pace);
         node.failover.answers.note(member, sent_at);
         node.cluster.note_ping(member, sent_at);
     }
+}
+
+/// Takes the envelope of a member's ping, and returns this node's.
+pub fn answer_ping(node: &FailoverContext, from: NodeId, theirs: HomeEnvelope) -> HomeEnvelope {
+    node.failover.homes.note_envelope(from, theirs);
+    node.failover.homes.envelope_for(from, &home_pace(node))
+}
+
+/// The agent is about to restart with new settings. Asks the members to leave its homes alone meanwhile.
+pub async fn announce_restart(node: &Arc<FailoverContext>) {
+    let homes = &node.failover.homes;
+    homes
+        .keeper
+        .with(|keeper, now| keeper.announce_restart(now));
+    let (mut others, pace) = (node.cluster.others(), home_pace(node));
+    let answering = node
+        .failover
+        .answers
+        .recent(node.clocks.mono(), pace.answer_age_max);
+    others.retain(|(member, _)| answering.contains(member));
+    let pings = others
+        .into_iter()
+        .map(|(member, address)| ping_member(Arc::clone(node), member, address));
+    let _ = timeout(pace.silent_max, join_all(pings)).await;
 }

@@ -5,7 +5,7 @@ use super::blocked;
 use super::upgrade;
 use crate::daemon::cluster::heartbeat;
 use crate::daemon::config::next_start::StartJudge;
-use crate::daemon::failover::home::HomeElection;
+use crate::daemon::failover::home;
 use crate::daemon::failover::sickness;
 use crate::daemon::local::providers::member_dsn;
 use crate::daemon::local::server_conf::run_blocking;
@@ -78,7 +78,6 @@ pub struct Reconciler {
     /// When roles were published and applied last.
     roles_carried: Option<Mono>,
     has_set_password: bool,
-    homes: HomeElection,
     idle: IdleTimer,
     /// The catalog of the last observation.
     catalog: Catalog,
@@ -145,7 +144,6 @@ impl Reconciler {
             had_module: false,
             roles_carried: None,
             has_set_password: false,
-            homes: HomeElection::default(),
             idle: IdleTimer::default(),
             catalog: Catalog::default(),
         }
@@ -201,9 +199,7 @@ impl Reconciler {
             node.for_clock.skew.request_measurement();
         }
         clock::note_distrust(&node.for_clock, &mut self.distrust, &inputs);
-        let (announcement, home) = self.homes.decide(&node.for_failover, &inputs);
-        // One that can't be the home would wait for ever.
-        let takes_over = announcement.able && self.homes.wait();
+        let (announcement, home) = home::describe_homes(&node.for_failover, &inputs);
         let report = self.report(&observation, &plan, home);
         self.publish(&observation, announcement, &report);
         node.set_status(Arc::new(report));
@@ -230,7 +226,7 @@ impl Reconciler {
             plan.waiting.len()
         );
         let inputs = observation.inputs(&node, &self.memory);
-        reconcile::requeue_after(&inputs, &plan, &outcome, takes_over)
+        reconcile::requeue_after(&inputs, &plan, &outcome)
     }
 
     /// Keeps the status and the answers to load balancers current while an action takes long. Other nodes must not see half of an
@@ -248,7 +244,7 @@ impl Reconciler {
             let inputs = observation.inputs(&node, &self.memory);
             let (plan, (_, home)) = (
                 make_plan(&inputs),
-                self.homes.decide(&node.for_failover, &inputs),
+                home::describe_homes(&node.for_failover, &inputs),
             );
             node.set_status(Arc::new(self.report(&observation, &plan, home)));
         }

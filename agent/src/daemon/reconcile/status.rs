@@ -204,6 +204,7 @@ fn collect_findings(node: &DaemonContext) -> Vec<Finding> {
         &node.for_failover,
     ));
     findings.extend(lease::lease_findings(&node.for_failover));
+    findings.extend(home::home_findings(&node.for_failover));
     findings.extend(node.for_backup.backups.findings());
     findings.extend(unread_conflicts(node));
     findings.extend(stuck_edges(node));

@@ -40,7 +40,7 @@ pub(super) async fn run(node: &SchemaContext) {
 }
 
 async fn settle_invalid(node: &SchemaContext) -> Result<(), SqlError> {
-    let home = node.status().home;
+    let home = node.status().home.clone();
     // Nobody else can drop them there.
     if home.mesh.is_some() && home.is_reader(node.id()) {
         node.postgres.ddl.drop_index_copies().await?;

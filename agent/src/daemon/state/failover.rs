@@ -1,5 +1,6 @@
 //! The shared state that tells where applications write, and whom commits wait for.
 
+use super::homes::HomesState;
 use super::last_answers::LastAnswers;
 use crate::telemetry::Balancers;
 use pgaa_core::failover::admission::ConnectionRefusal;
@@ -8,6 +9,7 @@ use pgaa_core::failover::sickness::ServerHealth;
 use pgaa_core::finding::Finding;
 use pgaa_core::replication::flow::FlowReport;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::watch;
 use tokio::sync::watch::Ref;
 
@@ -18,25 +20,30 @@ pub struct FailoverState {
     pub balancers: Arc<Balancers>,
     /// The members that answer right now.
     pub answers: LastAnswers,
+    /// The homes that no lease enforces.
+    pub homes: Arc<HomesState>,
     /// Held while applications are moved to other nodes.
     drain: tokio::sync::Mutex<()>,
     durability: watch::Sender<Option<DurabilityReport>>,
     flow: watch::Sender<(FlowReport, Vec<Finding>)>,
     refusal: watch::Sender<Option<ConnectionRefusal>>,
     draining: watch::Sender<Option<&'static str>>,
+    is_retired: AtomicBool,
 }
 
 impl FailoverState {
-    pub fn new(health: ServerHealth) -> FailoverState {
+    pub fn new(health: ServerHealth, homes: Arc<HomesState>) -> FailoverState {
         FailoverState {
             health: health.into(),
-            balancers: Arc::default(),
+            balancers: Arc::new(Balancers::new(Arc::clone(&homes.keeper))),
+            homes,
             answers: LastAnswers::default(),
             drain: tokio::sync::Mutex::default(),
             durability: watch::Sender::default(),
             flow: watch::Sender::default(),
             refusal: watch::Sender::default(),
             draining: watch::Sender::default(),
+            is_retired: AtomicBool::default(),
         }
     }
 
@@ -81,5 +88,14 @@ impl FailoverState {
 
     pub fn set_draining(&self, draining: Option<&'static str>) {
         self.draining.send_replace(draining);
+    }
+
+    /// Has the drain ceased to wait for a successor?
+    pub fn is_retired(&self) -> bool {
+        self.is_retired.load(Ordering::Relaxed)
+    }
+
+    pub fn set_retired(&self, is_retired: bool) {
+        self.is_retired.store(is_retired, Ordering::Relaxed);
     }
 }

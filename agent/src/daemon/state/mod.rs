@@ -11,6 +11,7 @@ pub mod failover;
 pub mod formation;
 pub mod health;
 pub mod home_lease;
+pub mod homes;
 pub mod join;
 pub mod join_lease;
 pub mod last_answers;

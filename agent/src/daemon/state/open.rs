@@ -12,6 +12,7 @@ use super::context::{
 use super::failover::FailoverState;
 use super::formation::Formation;
 use super::home_lease::HomeLeaseState;
+use super::homes::HomesState;
 use super::join_lease::JoinLease;
 use super::member_votes::MemberVotes;
 use super::rows::RowState;
@@ -33,12 +34,16 @@ use crate::trust::{Authority, Credentials, Identity, Tokens};
 use pgaa_core::failover::sickness::ServerHealth;
 use pgaa_core::founding::Founding;
 use rand::RngExt;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use tokio::sync::watch;
 
 impl DaemonContext {
-    /// The state that the tasks start from.
-    pub fn open(config: LiveConfig, clocks: Clocks) -> anyhow::Result<DaemonContext> {
+    /// The state that the tasks start from. `homes` is set once for the process.
+    pub fn open(
+        config: LiveConfig,
+        clocks: Clocks,
+        homes: &OnceLock<Arc<HomesState>>,
+    ) -> anyhow::Result<DaemonContext> {
         let postgres = Postgres::new(&config.loaded().settings);
         let agent = Arc::new(open_agent(config, clocks, &postgres)?);
         let directory = &agent.settings.paths.state_dir;
@@ -72,10 +77,10 @@ impl DaemonContext {
         let for_failover = Arc::new(FailoverContext {
             agent: Arc::clone(&agent),
             postgres: (&postgres).into(),
-            failover: Arc::new(FailoverState::new(ServerHealth::new(
-                agent.id(),
-                agent.settings.stall_timeout,
-            ))),
+            failover: Arc::new(FailoverState::new(
+                ServerHealth::new(agent.id(), agent.settings.stall_timeout),
+                Arc::clone(homes.get_or_init(|| Arc::new(HomesState::open(&agent)))),
+            )),
             home_lease: Arc::new(HomeLeaseState::open(
                 &agent.settings,
                 agent.cluster.lifecycle().stage,

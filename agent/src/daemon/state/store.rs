@@ -9,6 +9,7 @@ use crate::durable::{self, DurableError};
 use pgaa_core::clock::distrust::Distrust;
 use pgaa_core::cluster::lifecycle::Lifecycle;
 use pgaa_core::cluster::roster::Roster;
+use pgaa_core::failover::home::StoredHomes;
 use pgaa_core::founding::StoredFounding;
 use pgaa_core::time::Wall;
 use std::path::{Path, PathBuf};
@@ -143,6 +144,16 @@ impl Store {
     /// Stores who owns the backups.
     pub fn set_backup(&self, held: &BackupMemory) -> Result<(), DurableError> {
         durable::write_json(&self.file("backup.json"), held)
+    }
+
+    /// The homes that no lease enforces, and the run of the server during which they were stored.
+    pub fn homes(&self) -> Result<(StoredHomes, Option<String>), DurableError> {
+        Ok(durable::read_json(&self.file("homes.json"))?.unwrap_or_default())
+    }
+
+    /// Stores them.
+    pub fn set_homes(&self, homes: &(StoredHomes, Option<String>)) -> Result<(), DurableError> {
+        durable::write_json(&self.file("homes.json"), homes)
     }
 
     /// Promise, ballots and decree; the default for a new node.

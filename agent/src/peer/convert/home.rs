@@ -12,7 +12,7 @@ use wire::home_lease_request::Kind;
 /// Above every number that is ever reached: PostgreSQL must be able to store what follows it.
 const TERM_MAX: u64 = 1 << 62;
 
-fn decode_term(number: u64) -> Decoded<u64> {
+pub(super) fn decode_term(number: u64) -> Decoded<u64> {
     if number < TERM_MAX {
         Ok(number)
     } else {

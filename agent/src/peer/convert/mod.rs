@@ -7,6 +7,7 @@ mod check;
 mod clock;
 mod compare;
 mod config;
+mod hand_over;
 mod home;
 mod join;
 mod keyless;
@@ -30,6 +31,7 @@ pub(super) use compare::{
 pub(super) use config::{
     decode_applied_config, decode_config_request, encode_applied_config, encode_config_request,
 };
+pub(super) use hand_over::{decode_home_envelope, encode_home_envelope};
 pub(super) use home::{
     decode_home_answer, decode_home_request, encode_home_answer, encode_home_request,
 };

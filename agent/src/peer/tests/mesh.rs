@@ -471,7 +471,7 @@ async fn raw_ping(from: &Agent, to: &Agent) -> String {
     let endpoint = tonic::transport::Endpoint::from_static("http://agent.pgaa");
     let channel = endpoint.connect_with_connector(connector).await.unwrap();
     let mut stub = pgaa_proto::v1::mesh_client::MeshClient::new(channel);
-    let request = pgaa_proto::v1::PingRequest { generation: 1 };
+    let request = pgaa_proto::v1::PingRequest::default();
     let status = stub.ping(request).await.unwrap_err();
     crate::peer::mesh::refusal_of(&status).unwrap().code
 }

@@ -441,6 +441,14 @@ impl MeshHost for Host {
     async fn ping(&self, _from: NodeId, generation: u64) -> u64 {
         generation + 1
     }
+
+    fn exchange_homes(
+        &self,
+        _from: NodeId,
+        theirs: super::HomeEnvelope,
+    ) -> Option<super::HomeEnvelope> {
+        Some(theirs)
+    }
 }
 
 fn moment() -> ReadTime {

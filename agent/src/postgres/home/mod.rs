@@ -1,6 +1,7 @@
 //! The lease of the home and the sequences that follow it, on the local server and on the home's.
 
 mod change;
+mod hand_over;
 mod probe;
 
 use super::client::error::SqlError;

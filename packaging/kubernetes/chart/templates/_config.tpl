@@ -93,12 +93,12 @@
 {{- $nodes = list (print "node-" .) (printf "%s-node-%d" $name .) $local | append $nodes -}}
 {{- end -}}
 {{- range $site, $addresses := omit (include "pgaa.serverSites" . | fromJson) .Values.site }}{{ range $number, $address := $addresses -}}
-{{- $nodes = list (printf "%s-%d" $site $number) $address " backup inter 1s fastinter 500ms" | append $nodes -}}
+{{- $nodes = list (printf "%s-%d" $site $number) $address " backup fastinter 500ms" | append $nodes -}}
 {{- end }}{{ end -}}
 global
     log stdout format raw local0 notice
     maxconn 4000
-{{- $home := empty .Values.sites | ternary "/home" "/home/site" }}
+{{- $home := empty .Values.sites | ternary "/home" (print "/home/site?name=" (urlquery .Values.site)) }}
 {{- range $line := .Files.Get "files/haproxy.cfg" | replace "@PORT@" "7434" | replace "@RESOLVE@" "" | replace "@HOME@" $home | trim | splitList "\n" }}
 {{- if contains "@NAME@" $line }}
 {{- range $nodes }}

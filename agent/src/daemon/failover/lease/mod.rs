@@ -239,11 +239,6 @@ async fn await_home(
 
 /// `home move`, on any member.
 pub async fn move_to(node: &FailoverContext, wanted: &str) -> anyhow::Result<ActOutcome> {
-    ensure!(
-        node.settings.writes.has_lease(),
-        "every node takes writes, and the home is only advice to load balancers. To enforce and move it, set \
-         writes.mode or writes.home_roles on all nodes"
-    );
     let roster = node
         .cluster
         .roster()

@@ -134,7 +134,15 @@ const MESSAGES: [(&str, Again); 16] = [
 ];
 
 /// Messages that have no recording.
-const UNRECORDED: [(&str, Again); 4] = [
+const UNRECORDED: [(&str, Again); 5] = [
+    (
+        "home-envelope",
+        again!(
+            wire::HomeEnvelope,
+            decode_home_envelope,
+            encode_home_envelope
+        ),
+    ),
     (
         "home",
         again!(

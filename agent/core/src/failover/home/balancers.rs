@@ -1,0 +1,268 @@
+//! Tracks the load balancers that ask this node for a home, by their address.
+//!
+//! A balancer's probes show two things that no member can tell: that it has seen this node's refusal, and that it was out of reach for
+//! a while, and may have used another node.
+
+use super::message::HomeKey;
+use crate::time::Mono;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::time::Duration;
+
+/// Anybody may ask, so the number of entries is limited.
+const ENTRIES_MAX: usize = 1024;
+
+/// A balancer has ceased to ask after this many periods without a probe. An address with fewer probes is no balancer.
+const MISSED_MAX: u32 = 3;
+
+/// After this many, two of its checks have timed out, and it takes this node for down.
+const TIMED_OUT: u32 = 6;
+
+/// The period that is assumed for one that asks more often. The printed balancers have it.
+const PERIOD_MIN: Duration = Duration::from_millis(500);
+
+/// A hand-over doesn't wait for one that asks less often than HAProxy does by default, which is every 2 s.
+const PERIOD_MAX: Duration = Duration::from_millis(2500);
+
+/// One answer may be lost, and a balancer tolerates one failed check. The third probe shows that it has acted on the two before.
+const ANSWERS_MIN: u32 = 3;
+
+/// The question of a load balancer.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Probe {
+    /// Is this node that home?
+    Home(HomeKey),
+    /// Is it the home of a site? The balancer doesn't name its own.
+    UnnamedSite,
+    /// Does it take writes although the balancer may find no home?
+    LastResort,
+}
+
+/// The answer to a load balancer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Answer {
+    /// Connect here.
+    Yes,
+    /// Open no connections here, and keep those that are open.
+    Avoid,
+    /// Close all connections.
+    No,
+}
+
+/// Which balancers a serving node admits. Those that it has admitted stay for as long as they keep asking.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Admission {
+    /// How long one that this node has never seen must have been asking; `None`: it is refused.
+    pub new: Option<Duration>,
+    /// The same for one that was out of reach.
+    pub returned: Option<Duration>,
+}
+
+/// One address that asks for one home.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Balancer {
+    /// The first and the last of its probes without a gap, and their number.
+    first_at: Mono,
+    last_at: Mono,
+    probes: u32,
+    period: Option<Duration>,
+    /// The refusals since the last yes, and the reverse.
+    refusals: u32,
+    consents: u32,
+    /// Was it out of reach, and has no fence followed?
+    pub has_returned: bool,
+    pub is_admitted: bool,
+    /// Has it got a yes since its sessions were last ended?
+    pub may_have_sessions: bool,
+    /// Was its last question [`Probe::UnnamedSite`]?
+    pub is_unnamed: bool,
+}
+
+impl Balancer {
+    fn has_asked_within(&self, periods: u32, now: Mono) -> bool {
+        now.since(self.last_at) <= self.period.unwrap_or_default().max(PERIOD_MIN) * periods
+    }
+
+    pub fn is_asking(&self, now: Mono) -> bool {
+        self.has_asked_within(MISSED_MAX, now)
+    }
+
+    /// For how long it has been asking without a gap.
+    pub fn asking_for(&self, now: Mono) -> Option<Duration> {
+        (self.is_asking(now) && self.probes >= MISSED_MAX).then(|| now.since(self.first_at))
+    }
+
+    fn note_probe(&mut self, harmless_gap: Duration, now: Mono) {
+        if self.period.is_some() && !self.is_asking(now) && now.since(self.last_at) >= harmless_gap
+        {
+            self.has_returned |= self.probes >= MISSED_MAX;
+            (self.first_at, self.probes, self.is_admitted) = (now, 0, false);
+        }
+        let elapsed = now.since(self.last_at);
+        // One late probe must not make a balancer look slow.
+        let bounded = |period: Duration| elapsed.min(period.max(PERIOD_MIN) * 2);
+        self.period = Some(self.period.map_or(elapsed, bounded));
+        (self.last_at, self.probes) = (now, self.probes.saturating_add(1));
+    }
+
+    /// Returns whether a serving node says yes to it.
+    pub fn admit(&mut self, admission: Admission, now: Mono) -> bool {
+        let probation = if self.has_returned {
+            admission.returned
+        } else {
+            admission.new
+        };
+        self.is_admitted |= probation.is_some_and(|it| now.since(self.first_at) >= it);
+        self.has_returned &= !self.is_admitted;
+        self.is_admitted
+    }
+
+    pub fn note_answer(&mut self, answer: Answer) {
+        if answer == Answer::Yes {
+            (self.refusals, self.consents) = (0, self.consents.saturating_add(1));
+            self.may_have_sessions = true;
+        } else {
+            (self.refusals, self.consents) = (self.refusals.saturating_add(1), 0);
+        }
+    }
+
+    /// Does it send no further connections here, as far as this node can wait for that?
+    pub fn is_turned_away(&self, now: Mono) -> bool {
+        let is_gone =
+            !self.has_asked_within(TIMED_OUT, now) || self.probes == 1 && !self.is_asking(now);
+        self.refusals >= ANSWERS_MIN || is_gone || self.period > Some(PERIOD_MAX)
+    }
+}
+
+/// All of them.
+#[derive(Debug, Default)]
+pub(super) struct BalancerLog(BTreeMap<(HomeKey, IpAddr), Balancer>);
+
+impl BalancerLog {
+    /// A gap shorter than `harmless_gap` leaves no time to use another node. One lost packet causes such a gap.
+    pub fn note_probe(
+        &mut self,
+        id: (HomeKey, IpAddr),
+        harmless_gap: Duration,
+        now: Mono,
+    ) -> &mut Balancer {
+        if self.0.len() >= ENTRIES_MAX && !self.0.contains_key(&id) {
+            let entries = self.0.iter();
+            let least = entries.min_by_key(|(_, it)| (it.may_have_sessions, it.probes, it.last_at));
+            if let Some(least) = least.map(|(id, _)| id.clone()) {
+                self.0.remove(&least);
+            }
+        }
+        let first = Balancer {
+            first_at: now,
+            last_at: now,
+            probes: 1,
+            ..Balancer::default()
+        };
+        let entry = self
+            .0
+            .entry(id)
+            .and_modify(|it| it.note_probe(harmless_gap, now));
+        entry.or_insert(first)
+    }
+
+    pub fn of(&self, key: &HomeKey) -> impl Iterator<Item = (IpAddr, &Balancer)> {
+        let entries = self.0.iter().filter(move |((home, _), _)| home == key);
+        entries.map(|((_, address), it)| (*address, it))
+    }
+
+    pub fn of_mut(&mut self, key: &HomeKey) -> impl Iterator<Item = (IpAddr, &mut Balancer)> {
+        let entries = self.0.iter_mut().filter(move |((home, _), _)| home == key);
+        entries.map(|((_, address), it)| (*address, it))
+    }
+
+    pub fn may_have_sessions(&self, key: &HomeKey) -> bool {
+        self.of(key).any(|(_, it)| it.may_have_sessions)
+    }
+
+    /// Have all that ask for this home without naming it acted on a yes?
+    pub fn has_been_found(&self, key: &HomeKey, now: Mono) -> bool {
+        let mut unnamed = self
+            .of(key)
+            .filter(|(_, it)| it.is_unnamed && it.has_asked_within(TIMED_OUT, now));
+        unnamed.all(|(_, it)| it.consents >= ANSWERS_MIN)
+    }
+
+    /// The home that this address asks for now; a site's if it asks for several.
+    pub fn home_of(&self, address: IpAddr, now: Mono) -> Option<HomeKey> {
+        let mut entries = self.0.iter().rev();
+        let found = entries
+            .find(|((_, other), it)| *other == address && it.has_asked_within(TIMED_OUT, now));
+        found.map(|((key, _), _)| key.clone())
+    }
+
+    /// Those that ask now, without naming a site.
+    pub fn unnamed(&self, now: Mono) -> BTreeSet<IpAddr> {
+        let entries = self.0.iter();
+        let unnamed = entries.filter(|(_, it)| it.is_unnamed && it.asking_for(now).is_some());
+        unnamed.map(|((_, address), _)| *address).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ADDRESS: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
+    const NO_RETURN: Admission = Admission {
+        new: Some(Duration::ZERO),
+        returned: None,
+    };
+
+    /// The answer to the last of these probes.
+    fn is_admitted(times_ms: impl IntoIterator<Item = u64>) -> bool {
+        let mut log = BalancerLog::default();
+        let mut admit = |ms| {
+            let balancer = log.note_probe(
+                (HomeKey::Mesh, ADDRESS),
+                Duration::from_millis(1600),
+                Mono(ms),
+            );
+            balancer.admit(NO_RETURN, Mono(ms))
+        };
+        let answers: Vec<bool> = times_ms.into_iter().map(&mut admit).collect();
+        *answers.last().unwrap()
+    }
+
+    #[test]
+    fn a_gap_is_measured_by_the_period_of_the_balancer() {
+        assert!(is_admitted([0, 500, 1000, 2550]));
+        assert!(!is_admitted([0, 500, 1000, 2600]));
+        assert!(!is_admitted([0, 500, 1000, 9000, 9500, 10_000]));
+        assert!(is_admitted([0, 10_000, 20_000, 45_000]));
+        assert!(!is_admitted([0, 10_000, 20_000, 55_000]));
+        assert!(is_admitted([0, 100, 60_000]), "two probes are no balancer");
+    }
+
+    #[test]
+    fn a_balancer_that_has_lost_one_check_may_still_connect() {
+        let mut balancer = Balancer::default();
+        for ms in [0, 500, 1000] {
+            balancer.note_probe(Duration::ZERO, Mono(ms));
+            balancer.note_answer(Answer::Yes);
+        }
+        assert!(!balancer.is_turned_away(Mono(3000)));
+        assert!(balancer.is_turned_away(Mono(4100)));
+    }
+
+    #[test]
+    fn strangers_do_not_displace_a_balancer() {
+        let mut log = BalancerLog::default();
+        let balancer = log.note_probe((HomeKey::Mesh, ADDRESS), Duration::ZERO, Mono(0));
+        balancer.note_answer(Answer::Yes);
+        for number in 0..2 * ENTRIES_MAX {
+            log.note_probe(
+                (HomeKey::Site(number.to_string()), ADDRESS),
+                Duration::ZERO,
+                Mono(1),
+            );
+        }
+        assert_eq!(log.0.len(), ENTRIES_MAX);
+        assert!(log.may_have_sessions(&HomeKey::Mesh));
+    }
+}

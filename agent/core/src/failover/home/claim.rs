@@ -1,0 +1,125 @@
+//! Takes a home over: catches up, claims it, and waits for the fence.
+
+use super::balancers::BalancerLog;
+use super::members::{HomeInputs, HomeMember};
+use super::message::{Acknowledgement, Standing, Tenure};
+use super::state::{Home, HomeObstacle, Request};
+use crate::time::Mono;
+use std::time::Duration;
+
+/// If the last commits take longer to apply, for example because they wait for a lock, a healthy holder gets its home back.
+const FENCE_MAX: Duration = Duration::from_secs(3);
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Claim {
+    pub tenure: Tenure,
+    /// When all members had closed.
+    closed_at: Option<Mono>,
+}
+
+impl Home {
+    /// The members whose commits a claim needs.
+    fn writers<'a>(&self, inputs: &'a HomeInputs<'_>) -> impl Iterator<Item = &'a HomeMember<'a>> {
+        let has_written = |it: &&HomeMember<'_>| it.is_older || it.view(&self.key).is_unfenced;
+        let is_forced = self.request == Some(Request::Force);
+        let silent_holder = self.holder(inputs).filter(|it| !it.is_heard);
+        let writers = inputs
+            .heard_servers()
+            .filter(has_written)
+            .chain(silent_holder);
+        writers.filter(move |_| !is_forced)
+    }
+
+    /// Applications keep their old home while this node applies its backlog.
+    pub fn consider_claim(&mut self, inputs: &HomeInputs<'_>, log: &BalancerLog) {
+        let occasion = self.find_occasion(inputs, log).unwrap_or_else(|obstacle| {
+            self.obstacle = Some(obstacle);
+            None
+        });
+        let Some(occasion) = occasion else {
+            self.occasion_since = None;
+            return;
+        };
+        let now = inputs.now.mono;
+        let since = *self.occasion_since.get_or_insert(now);
+        let needed = occasion.needs_commits_until(since, now);
+        let writers: Vec<_> = self.writers(inputs).collect();
+        self.followed.extend(writers.iter().map(|it| it.node));
+        let ahead = writers.iter().find(|it| !it.is_applied_as_of(needed));
+        self.obstacle = ahead.map(|it| HomeObstacle::Behind(it.node));
+        if ahead.is_none() && now.since(since) >= occasion.delay {
+            self.highest_term = self.highest_term.saturating_add(1);
+            let tenure = Tenure {
+                term: self.highest_term,
+                ordinal: inputs.me.ordinal,
+                node: inputs.me.node,
+            };
+            self.occasion_since = None;
+            self.claim = Some(Claim {
+                tenure,
+                closed_at: None,
+            });
+        }
+    }
+
+    pub fn continue_claim(&mut self, inputs: &HomeInputs<'_>, log: &mut BalancerLog) {
+        let is_beaten = self.rival_claim(inputs).max(self.stored.latest);
+        // A holder that others still hear has not failed, so its fence is needed.
+        let is_out_of_reach =
+            self.second_hand(inputs).next().is_some() && self.request != Some(Request::Force);
+        let is_valid = |it: &Claim| {
+            Some(it.tenure) > is_beaten && self.is_eligible(inputs) && !is_out_of_reach
+        };
+        let Some(mut claim) = self.claim.filter(is_valid) else {
+            self.claim = None;
+            return;
+        };
+        let writers: Vec<_> = self.writers(inputs).filter(|it| it.is_heard).collect();
+        self.followed.extend(writers.iter().map(|it| it.node));
+        let closed = Some(Acknowledgement {
+            claim: claim.tenure,
+            is_closed: true,
+        });
+        let mut members = inputs.heard_servers().filter(|it| !it.is_older);
+        if let Some(open) = members.find(|it| it.view(&self.key).acknowledgement != closed) {
+            self.obstacle = Some(HomeObstacle::Open(open.node));
+            claim.closed_at = None;
+            self.claim = Some(claim);
+            return;
+        }
+        let now = inputs.now.mono;
+        // Times are whole milliseconds, so a position from this one may be older than the fence.
+        let closed_at = *claim.closed_at.get_or_insert(Mono(now.0 + 1));
+        let Some(ahead) = writers.iter().find(|it| !it.is_applied_as_of(closed_at)) else {
+            return self.begin_tenure(claim.tenure, inputs, log);
+        };
+        self.obstacle = Some(HomeObstacle::Behind(ahead.node));
+        let can_resume = |it: &HomeMember<'_>| it.has_server() && it.standing() == Standing::Able;
+        let gives_up =
+            now.since(closed_at) > FENCE_MAX && self.holder(inputs).is_some_and(can_resume);
+        self.claim = (!gives_up).then_some(claim);
+    }
+
+    fn begin_tenure(&mut self, tenure: Tenure, inputs: &HomeInputs<'_>, log: &mut BalancerLog) {
+        let is_forced = self.request == Some(Request::Force);
+        let unknown = inputs.others.iter().filter(|it| {
+            let is_holder = self
+                .stored
+                .latest
+                .is_some_and(|latest| latest.node == it.node);
+            let may_have_stood_in = self.stored.is_behind && !it.is_heard && it.site.is_some();
+            is_holder && (is_forced || !it.has_server()) || is_forced && may_have_stood_in
+        });
+        for node in unknown.map(|it| it.node).collect::<Vec<_>>() {
+            self.note_unfenced_holder(node, inputs.now.wall);
+        }
+        (self.serving, self.stored.latest) = (Some(tenure), Some(tenure));
+        (self.claim, self.closing, self.request) = (None, None, None);
+        (self.stored.is_unfenced, self.stored.is_behind) = (true, false);
+        for (_, balancer) in log.of_mut(&self.key) {
+            if balancer.is_asking(inputs.now.mono) {
+                (balancer.is_admitted, balancer.has_returned) = (true, false);
+            }
+        }
+    }
+}

@@ -1,0 +1,114 @@
+//! Makes way for another node: stops serving, turns the load balancers away, and has their sessions ended.
+
+use super::balancers::{Balancer, BalancerLog};
+use super::members::{HomeInputs, HomeMember};
+use super::message::{Acknowledgement, HomeKey};
+use super::state::Home;
+use crate::time::Mono;
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::time::Duration;
+
+/// After a start, the load balancers that still have sessions here have asked again within this time.
+const FIRST_PROBES: Duration = Duration::from_secs(1);
+
+/// The sessions that must end before a fence.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SessionsToEnd {
+    /// The home.
+    pub home: HomeKey,
+    /// When this node began to turn its balancers away.
+    pub since: Mono,
+    /// Their addresses.
+    pub addresses: BTreeSet<IpAddr>,
+}
+
+/// How far this node has made way.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Closing {
+    Refusing { since: Mono },
+    Ending(SessionsToEnd),
+    Closed,
+}
+
+impl Home {
+    pub fn must_stop(&self, inputs: &HomeInputs<'_>) -> bool {
+        // A site's own server keeps its balancers when it learns of a stand-in. It takes the home back instead.
+        let is_superseded = self
+            .holder(inputs)
+            .is_some_and(|it| !self.prefers(&inputs.me, it));
+        // The other members refuse first, or a balancer that names no site would turn to one of them.
+        let yields = self.rival_claim(inputs).is_some_and(|claim| {
+            let has_refused = |member: &HomeMember<'_>| {
+                let view = member.view(&self.key);
+                member.is_older
+                    || view.is_serving
+                    || view.acknowledgement.is_some_and(|it| it.claim == claim)
+            };
+            Some(claim) > self.claim.map(|it| it.tenure) && inputs.heard_servers().all(has_refused)
+        });
+        !inputs.standing.can_serve()
+            || self.lacks_majority(inputs)
+            || self.is_left_to_older
+            || is_superseded
+            || yields
+    }
+
+    /// Turns the balancers away and ends their sessions, for a claim or for a holder that has taken over without this node.
+    pub fn make_way(&mut self, inputs: &HomeInputs<'_>, log: &mut BalancerLog) {
+        let (now, rival) = (inputs.now.mono, self.rival_claim(inputs));
+        if self.closed_for.is_some() && self.stored.latest >= self.closed_for {
+            self.stored.is_unfenced &= self.is_holder(inputs);
+            self.closed_for = None;
+        }
+        let is_replaced =
+            self.stored.is_unfenced && self.holder(inputs).is_some_and(|it| self.is_served_by(it));
+        let own = self.claim.map(|it| it.tenure);
+        self.acknowledgement = None;
+        if self.serving.is_some() || rival.is_none() && own.is_none() && !is_replaced {
+            self.closing = None;
+            return;
+        }
+        let may_have_sessions = log.may_have_sessions(&self.key);
+        self.stored.is_unfenced |= may_have_sessions && own.is_none();
+        let closing = match self.closing.take() {
+            Some(Closing::Closed) if may_have_sessions => Closing::Refusing { since: now },
+            Some(closing) => closing,
+            None if self.stored.is_unfenced || may_have_sessions => {
+                Closing::Refusing { since: now }
+            }
+            None => Closing::Closed,
+        };
+        let mut balancers = log.of(&self.key);
+        let is_refused = balancers.all(|(_, it)| it.is_turned_away(now))
+            && now.since(self.started_at) >= FIRST_PROBES;
+        let closing = match closing {
+            // The sessions on the claimant itself may stay.
+            Closing::Refusing { since } if is_refused && own.is_none() => {
+                self.end_sessions(since, now, log)
+            }
+            Closing::Refusing { .. } | Closing::Ending(_) | Closing::Closed => closing,
+        };
+        let is_closed = closing == Closing::Closed;
+        let claim = own.or(rival).filter(|_| is_refused || is_closed);
+        self.acknowledgement = claim.map(|claim| Acknowledgement { claim, is_closed });
+        self.closed_for = rival
+            .filter(|_| is_closed && own.is_none())
+            .or(self.closed_for);
+        self.closing = Some(closing);
+    }
+
+    fn end_sessions(&self, since: Mono, now: Mono, log: &BalancerLog) -> Closing {
+        let has_sessions = |it: &Balancer| it.may_have_sessions || it.asking_for(now).is_some();
+        let balancers = log.of(&self.key).filter(|(_, it)| has_sessions(it));
+        let addresses: BTreeSet<IpAddr> = balancers.map(|(address, _)| address).collect();
+        if addresses.is_empty() {
+            return Closing::Closed;
+        }
+        Closing::Ending(SessionsToEnd {
+            home: self.key.clone(),
+            since,
+            addresses,
+        })
+    }
+}

@@ -1,0 +1,430 @@
+//! Runs the hand-overs of all homes on one node, and answers load balancers from the result.
+
+use super::AGENT_START_MAX;
+use super::balancers::{Admission, Answer, BalancerLog, Probe};
+use super::closing::{Closing, SessionsToEnd};
+use super::members::{HomeInputs, HomeMember};
+use super::message::{HomeKey, HomeMessage, Standing};
+use super::route::Route;
+use super::state::{Home, HomeObstacle, Request, StoredHome};
+use super::unnamed::UnnamedBalancers;
+use crate::ids::NodeId;
+use crate::time::{Mono, Wall};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::time::Duration;
+
+/// A hand-over or a failover takes less.
+const VACANCY_MAX: Duration = Duration::from_secs(10);
+
+/// What a node keeps of its homes across restarts.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct StoredHomes {
+    homes: Vec<(HomeKey, StoredHome)>,
+    /// The other servers that answered at the last step.
+    heard: BTreeSet<NodeId>,
+    /// See [`HomeMessage::site_balancers`].
+    site_balancers: BTreeSet<IpAddr>,
+}
+
+/// All homes, as one node sees them.
+#[derive(Debug)]
+pub struct HomeKeeper {
+    homes: BTreeMap<HomeKey, Home>,
+    log: BalancerLog,
+    message: HomeMessage,
+    heard: BTreeSet<NodeId>,
+    /// The node that serves each home.
+    servers: BTreeMap<HomeKey, Option<NodeId>>,
+    own_site: HomeKey,
+    /// The others may take over after this time, unless a step follows.
+    valid_until: Mono,
+    /// How long this node must be silent before another takes over.
+    failover_time: Duration,
+    unnamed: UnnamedBalancers,
+    /// The sites that no hand-over concerns now. Any site's home says yes to their balancers that name no site.
+    undisturbed: BTreeSet<HomeKey>,
+    has_successor: bool,
+}
+
+impl HomeKeeper {
+    /// `has_server_restarted`: since `stored` was written. The server may then have missed commits of those that answered last.
+    #[must_use]
+    pub fn new(me: NodeId, stored: StoredHomes, has_server_restarted: bool, now: Mono) -> Self {
+        let restore = |(key, mut home): (HomeKey, StoredHome)| {
+            let may_have_written = |holder: NodeId| {
+                stored.heard.contains(&holder) || holder == me && !stored.heard.is_empty()
+            };
+            home.is_behind |=
+                has_server_restarted && home.latest.is_some_and(|it| may_have_written(it.node));
+            (key.clone(), Home::new(key, home, now))
+        };
+        HomeKeeper {
+            homes: stored.homes.iter().cloned().map(restore).collect(),
+            log: BalancerLog::default(),
+            message: HomeMessage::default(),
+            heard: BTreeSet::new(),
+            servers: BTreeMap::new(),
+            own_site: HomeKey::Mesh,
+            valid_until: Mono(0),
+            failover_time: Duration::ZERO,
+            unnamed: UnnamedBalancers::new(&stored.site_balancers, now),
+            undisturbed: BTreeSet::new(),
+            has_successor: false,
+        }
+    }
+
+    /// Decides for all homes.
+    pub fn step(&mut self, inputs: &HomeInputs<'_>) {
+        let now = inputs.now.mono;
+        let site_of = |it: &HomeMember<'_>| Some(HomeKey::Site(it.site?.to_owned()));
+        // A site whose last server was removed still has applications.
+        let known = inputs.others.iter().flat_map(|it| it.message.homes.keys());
+        let sites = inputs.everyone().filter_map(site_of).chain(known.cloned());
+        for key in sites.chain([HomeKey::Mesh]) {
+            let new = || Home::new(key.clone(), StoredHome::default(), now);
+            self.homes.entry(key.clone()).or_insert_with(new);
+        }
+        self.own_site = site_of(&inputs.me).unwrap_or(HomeKey::Mesh);
+        self.forgive_gaps(inputs);
+        for home in self.homes.values_mut() {
+            home.step(inputs, &mut self.log);
+        }
+        let homes = self.homes.iter();
+        self.servers = homes
+            .clone()
+            .map(|(key, it)| (key.clone(), it.server(inputs)))
+            .collect();
+        self.message.homes = homes
+            .map(|(key, it)| (key.clone(), it.view(inputs, &self.log)))
+            .collect();
+        self.message.standing = inputs.standing;
+        self.heard = inputs.heard_servers().map(|it| it.node).collect();
+        self.has_successor = inputs
+            .heard_servers()
+            .any(|it| it.standing() == Standing::Able);
+        self.failover_time = inputs.pace.answer_age_max + inputs.pace.silent_max;
+        self.valid_until = now.plus(self.failover_time);
+        self.locate_balancers(inputs);
+    }
+
+    /// While all servers answer, their messages show who has served. Only a balancer that names no site can have used one unnoticed.
+    fn forgive_gaps(&mut self, inputs: &HomeInputs<'_>) {
+        for home in self.homes.values().filter(|_| inputs.hears_all_servers()) {
+            if home.serving.is_some() && home.rivals(inputs).next().is_some() {
+                continue;
+            }
+            for (address, balancer) in self.log.of_mut(&home.key) {
+                balancer.has_returned &= self.unnamed.is_own(address);
+            }
+        }
+    }
+
+    fn locate_balancers(&mut self, inputs: &HomeInputs<'_>) {
+        let is_undisturbed = |home: &&Home| match home.holder(inputs) {
+            _ if home.is_left_to_older => true,
+            _ if home.claim.is_some() || home.rival_claim(inputs).is_some() => false,
+            Some(holder) if holder.is_heard => {
+                holder.is_preferred(&home.key)
+                    && holder.standing() == Standing::Able
+                    && holder.view(&home.key).is_found
+            }
+            Some(_) => home.second_hand(inputs).next().is_none() && home.serving.is_none(),
+            None => home.serving.is_some() && home.key == self.own_site,
+        };
+        let sites = self.homes.values().filter(|it| it.key != HomeKey::Mesh);
+        self.undisturbed = sites
+            .filter(is_undisturbed)
+            .map(|it| it.key.clone())
+            .collect();
+        let is_undisturbed =
+            |site: &str| self.undisturbed.contains(&HomeKey::Site(site.to_owned()));
+        let is_at_rest = inputs
+            .others
+            .iter()
+            .any(|it| it.site.is_some() && it.site != inputs.me.site)
+            && inputs.hears_all_servers()
+            && inputs
+                .everyone()
+                .all(|it| !it.is_older && it.site.is_none_or(is_undisturbed));
+        self.unnamed.update(inputs, is_at_rest);
+        self.message.site_balancers = self.unnamed.own();
+    }
+
+    /// The balancers whose sessions [`HomeKeeper::note_sessions`] needs.
+    #[must_use]
+    pub fn unnamed_balancers(&self, now: Mono) -> BTreeSet<IpAddr> {
+        let mut addresses = self.log.unnamed(now);
+        addresses.retain(|it| self.unnamed.is_watched(*it));
+        addresses
+    }
+
+    /// One of those balancers has sessions here, the oldest since this time.
+    pub fn note_sessions(&mut self, address: IpAddr, since: Wall, now: Mono) {
+        if self.is_serving(&self.own_site) {
+            self.unnamed.note_sessions(address, now);
+        }
+        // It has come here without a hand-over.
+        let home = self
+            .unnamed
+            .foreign_site(address)
+            .and_then(|key| self.homes.get_mut(key));
+        if let Some(home) = home.filter(|it| it.serving.is_none())
+            && let Some(latest) = home.stored.latest
+        {
+            home.note_unfenced_holder(latest.node, since);
+        }
+    }
+
+    /// Answers a load balancer. With a lease, `by_lease` is the answer, and this only records it.
+    pub fn answer_probe(
+        &mut self,
+        probe: &Probe,
+        from: IpAddr,
+        by_lease: Answer,
+        now: Mono,
+    ) -> Answer {
+        let key = match probe {
+            Probe::Home(key) => key.clone(),
+            Probe::UnnamedSite => self
+                .unnamed
+                .foreign_site(from)
+                .unwrap_or(&self.own_site)
+                .clone(),
+            Probe::LastResort => return self.answer_last_resort(from, by_lease, now),
+        };
+        let is_unnamed = *probe == Probe::UnnamedSite;
+        let (route, is_enforced) = (self.route(&key, is_unnamed), self.is_enforced());
+        let needs_fence = self.unnamed.is_own(from);
+        let harmless_gap = if needs_fence {
+            Duration::ZERO
+        } else {
+            self.failover_time
+        };
+        let balancer = self.log.note_probe((key, from), harmless_gap, now);
+        balancer.is_unnamed = is_unnamed;
+        let answer = match route {
+            _ if is_enforced => by_lease,
+            Route::Serve(_) if now > self.valid_until => Answer::Avoid,
+            Route::Serve(admission) => {
+                let is_immediate = |it: &Duration| needs_fence && it.is_zero();
+                let returned = admission.returned.filter(|it| !is_immediate(it));
+                match balancer.admit(
+                    Admission {
+                        returned,
+                        ..admission
+                    },
+                    now,
+                ) {
+                    true => Answer::Yes,
+                    false => Answer::No,
+                }
+            }
+            Route::LastResort => Answer::No,
+            Route::Refuse(answer) => answer,
+        };
+        balancer.note_answer(answer);
+        answer
+    }
+
+    /// If the mesh keeps no home for the balancer's site, this node answers for its own.
+    fn route(&self, key: &HomeKey, is_unnamed: bool) -> Route {
+        let home = self.homes.get(key);
+        let is_kept = home.is_some_and(|it| {
+            !it.is_left_to_older && !(is_unnamed && self.undisturbed.contains(key))
+        });
+        match home {
+            Some(home) if is_kept || *key == self.own_site => home.route,
+            Some(_) | None if self.is_serving(&self.own_site) => Route::Serve(Admission {
+                new: Some(Duration::ZERO),
+                returned: Some(Duration::ZERO),
+            }),
+            Some(_) | None => self
+                .homes
+                .get(&self.own_site)
+                .map_or(Route::Refuse(Answer::No), |it| it.route),
+        }
+    }
+
+    /// A site's balancer needs a last resort only on its own home, if that can't admit it for lack of a majority.
+    fn answer_last_resort(&mut self, from: IpAddr, by_lease: Answer, now: Mono) -> Answer {
+        let key = self.log.home_of(from, now).unwrap_or(HomeKey::Mesh);
+        let Some(home) = self.homes.get(&key).filter(|_| !self.is_enforced()) else {
+            return if self.is_enforced() {
+                by_lease
+            } else {
+                Answer::No
+            };
+        };
+        let answer = match home.route {
+            Route::LastResort => Answer::Yes,
+            Route::Serve(_) if key != HomeKey::Mesh && home.is_isolated => Answer::Yes,
+            Route::Serve(_) => Answer::No,
+            Route::Refuse(answer) => answer,
+        };
+        for (_, balancer) in self
+            .log
+            .of_mut(&key)
+            .filter(|it| it.0 == from && answer == Answer::Yes)
+        {
+            balancer.note_answer(answer);
+        }
+        answer
+    }
+
+    fn is_enforced(&self) -> bool {
+        self.message.standing == Standing::Enforced
+    }
+
+    fn is_serving(&self, key: &HomeKey) -> bool {
+        self.homes.get(key).is_some_and(|it| it.serving.is_some())
+    }
+
+    /// The agent restarts with new settings. Its answers stay valid meanwhile, and the others wait for it.
+    pub fn announce_restart(&mut self, now: Mono) {
+        if !self.is_enforced() {
+            self.message.standing = Standing::Starting;
+        }
+        self.valid_until = now.plus(AGENT_START_MAX);
+    }
+
+    /// This node's message. `None` if its steps have not begun or have stalled, and the others should not wait for it.
+    #[must_use]
+    pub fn message(&self, now: Mono) -> Option<&HomeMessage> {
+        (now < self.valid_until).then_some(&self.message)
+    }
+
+    /// The state to store.
+    #[must_use]
+    pub fn stored(&self) -> StoredHomes {
+        let homes = self.homes.iter();
+        StoredHomes {
+            homes: homes
+                .map(|(key, it)| (key.clone(), it.stored.clone()))
+                .collect(),
+            heard: self.heard.clone(),
+            site_balancers: self.unnamed.own(),
+        }
+    }
+
+    /// The node that serves each home now, as far as this one can tell.
+    #[must_use]
+    pub fn servers(&self) -> &BTreeMap<HomeKey, Option<NodeId>> {
+        &self.servers
+    }
+
+    /// The term in which `me` holds a home, for its record.
+    #[must_use]
+    pub fn term_of(&self, key: &HomeKey, me: NodeId) -> Option<u64> {
+        let latest = self.homes.get(key)?.stored.latest?;
+        (latest.node == me).then_some(latest.term)
+    }
+
+    /// Should the next step follow soon?
+    #[must_use]
+    pub fn is_in_motion(&self) -> bool {
+        self.homes.values().any(Home::is_in_motion)
+    }
+
+    /// The members that this node must catch up with, again and again.
+    #[must_use]
+    pub fn followed(&self) -> BTreeSet<NodeId> {
+        self.homes
+            .values()
+            .flat_map(|it| &it.followed)
+            .copied()
+            .collect()
+    }
+
+    /// Since when applications have written here in place of this member, without its last commits.
+    #[must_use]
+    pub fn replaced_since(&self, member: NodeId) -> Option<Wall> {
+        let since = |home: &Home| {
+            let former = home.stored.unfenced_holders.get(&member)?;
+            (former.has_admitted || self.log.may_have_sessions(&home.key)).then_some(former.since)
+        };
+        self.homes.values().filter_map(since).min()
+    }
+
+    /// The sessions that must end now.
+    pub fn sessions_to_end(&self) -> impl Iterator<Item = &SessionsToEnd> {
+        self.homes.values().filter_map(|home| match &home.closing {
+            Some(Closing::Ending(sessions)) => Some(sessions),
+            Some(Closing::Refusing { .. } | Closing::Closed) | None => None,
+        })
+    }
+
+    /// They have ended, and none of them can commit any more.
+    pub fn note_ended(&mut self, sessions: SessionsToEnd) {
+        let key = sessions.home.clone();
+        let ending = Some(Closing::Ending(sessions));
+        if let Some(home) = self.homes.get_mut(&key).filter(|it| it.closing == ending) {
+            home.closing = Some(Closing::Closed);
+            self.log
+                .of_mut(&key)
+                .for_each(|(_, it)| it.may_have_sessions = false);
+        }
+    }
+
+    /// Asks this node to take the mesh's home and its site's, and returns them. With `force` it instead takes those that it would
+    /// take by itself if it didn't lack commits.
+    pub fn request_move(&mut self, force: bool) -> Vec<HomeKey> {
+        let is_stuck =
+            |it: &Home| force && it.obstacle.is_some() && self.servers[&it.key].is_none();
+        let is_forced = self.homes.values().any(is_stuck);
+        let mut requested = Vec::new();
+        for home in self.homes.values_mut() {
+            if is_stuck(home) {
+                home.request = Some(Request::Force);
+            } else if !is_forced && (home.key == HomeKey::Mesh || home.key == self.own_site) {
+                home.request = Some(Request::Move).filter(|_| home.serving.is_none());
+            } else {
+                continue;
+            }
+            requested.push(home.key.clone());
+        }
+        requested
+    }
+
+    /// Ends that request.
+    pub fn cancel_move(&mut self) {
+        self.homes.values_mut().for_each(|it| it.request = None);
+    }
+
+    /// Why this node doesn't take a home over.
+    #[must_use]
+    pub fn obstacle(&self, key: &HomeKey) -> Option<HomeObstacle> {
+        self.homes.get(key)?.obstacle
+    }
+
+    /// The homes that a load balancer has been asking for in vain, with this node's reason not to take them.
+    #[must_use]
+    pub fn vacancies(&self, now: Mono) -> Vec<(HomeKey, HomeObstacle)> {
+        let is_missed = |home: &&Home| {
+            let mut balancers = self.log.of(&home.key);
+            now.since(home.served_at) > VACANCY_MAX
+                && balancers.any(|(_, it)| it.asking_for(now).is_some())
+        };
+        let missed = self.homes.values().filter(is_missed);
+        missed
+            .filter_map(|it| Some((it.key.clone(), it.obstacle?)))
+            .collect()
+    }
+
+    /// Does this node still serve a load balancer that another node could?
+    #[must_use]
+    pub fn awaits_successor(&self) -> bool {
+        let is_used = |it: &Home| it.serving.is_some() && self.log.may_have_sessions(&it.key);
+        self.has_successor && self.homes.values().any(is_used)
+    }
+
+    /// Is another node taking a home over, so that it may still need this one?
+    #[must_use]
+    pub fn is_handing_over(&self) -> bool {
+        self.homes
+            .values()
+            .any(|it| it.closing.is_some() && it.stored.is_unfenced)
+    }
+}

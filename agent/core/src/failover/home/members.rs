@@ -1,0 +1,163 @@
+//! The inputs of one step, and the questions about the members that all decisions share.
+
+use super::HomePace;
+use super::message::{HomeKey, HomeMessage, HomeView, Standing, Tenure};
+use crate::cluster::record::HomeAnnouncement;
+use crate::ids::NodeId;
+use crate::quorum::is_majority;
+use crate::time::{Mono, Now};
+
+/// How much of a member's commits this node has applied.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct CaughtUp {
+    /// All that the member had committed at this time.
+    pub with_server: Option<Mono>,
+    /// All that any node had received of it at this time. Its server didn't answer then.
+    pub with_received: Option<Mono>,
+    /// The same as `with_server`, after the incidents among those commits were recorded.
+    pub with_incidents: Option<Mono>,
+}
+
+/// One member, as the deciding node sees it.
+#[derive(Debug, Clone, Copy)]
+pub struct HomeMember<'a> {
+    /// The node's ID.
+    pub node: NodeId,
+    /// The ordinal: the lowest comes first.
+    pub ordinal: u16,
+    /// Its server's site; `None` for a witness.
+    pub site: Option<&'a str>,
+    /// Does its agent answer? The deciding node does.
+    pub is_heard: bool,
+    /// Is its agent older than 0.6.0? Such an agent sends no message, ends no session, and stands in for no site.
+    pub is_older: bool,
+    /// Does its server fail the deciding node's probes?
+    pub is_sick: bool,
+    /// Its last message.
+    pub message: &'a HomeMessage,
+    /// Its record's claims, which older agents go by.
+    pub announcement: HomeAnnouncement,
+    /// How much of its commits the deciding node has applied.
+    pub caught_up: CaughtUp,
+}
+
+impl HomeMember<'_> {
+    /// Is it one of the nodes that this home prefers?
+    pub(super) fn is_preferred(&self, key: &HomeKey) -> bool {
+        match key {
+            HomeKey::Mesh => self.site.is_some(),
+            HomeKey::Site(name) => self.site == Some(name),
+        }
+    }
+
+    pub(super) fn standing(&self) -> Standing {
+        match (self.is_older, self.announcement.able) {
+            (false, _) => self.message.standing,
+            (true, true) => Standing::Able,
+            (true, false) => Standing::Down,
+        }
+    }
+
+    pub(super) fn view(&self, key: &HomeKey) -> HomeView {
+        if self.is_older {
+            let is_serving = self.announcement.able && self.announced(key).is_some();
+            return HomeView {
+                is_serving,
+                ..HomeView::default()
+            };
+        }
+        self.message.homes.get(key).copied().unwrap_or_default()
+    }
+
+    /// The tenure in its record.
+    pub(super) fn announced(&self, key: &HomeKey) -> Option<Tenure> {
+        let term = match key {
+            HomeKey::Mesh => self.announcement.mesh,
+            HomeKey::Site(_) => self.announcement.site,
+        };
+        (term > 0 && self.is_preferred(key)).then_some(Tenure {
+            term,
+            ordinal: self.ordinal,
+            node: self.node,
+        })
+    }
+
+    /// Does it report a server that runs, so that its exact position can be read?
+    pub(super) fn has_server(&self) -> bool {
+        let standing = self.standing();
+        let runs = standing.can_serve() || standing == Standing::Unable;
+        self.is_heard && runs && !self.is_sick && !self.is_older
+    }
+
+    /// Is it worth trying to read its position?
+    pub(super) fn may_have_server(&self) -> bool {
+        self.has_server() || self.is_heard && self.is_older
+    }
+
+    /// Has the deciding node applied all that it can get of the commits before this time?
+    pub(super) fn is_applied_as_of(&self, time: Mono) -> bool {
+        self.caught_up.with_server >= Some(time)
+            || !self.has_server() && self.caught_up.with_received >= Some(time)
+    }
+}
+
+/// All that one step depends on.
+#[derive(Debug, Clone, Copy)]
+pub struct HomeInputs<'a> {
+    /// The time.
+    pub now: Now,
+    /// The pace of the pings.
+    pub pace: HomePace,
+    /// The deciding node. Its message is not read.
+    pub me: HomeMember<'a>,
+    /// Whether applications can write here.
+    pub standing: Standing,
+    /// The other members.
+    pub others: &'a [HomeMember<'a>],
+}
+
+impl<'a> HomeInputs<'a> {
+    pub(super) fn everyone(&self) -> impl Iterator<Item = &HomeMember<'a>> + Clone {
+        self.others.iter().chain([&self.me])
+    }
+
+    pub(super) fn other(&self, node: NodeId) -> Option<&HomeMember<'a>> {
+        self.others.iter().find(|it| it.node == node)
+    }
+
+    pub(super) fn heard(&self) -> impl Iterator<Item = &HomeMember<'a>> + Clone {
+        self.others.iter().filter(|it| it.is_heard)
+    }
+
+    pub(super) fn heard_servers(&self) -> impl Iterator<Item = &HomeMember<'a>> + Clone {
+        self.heard().filter(|it| it.site.is_some())
+    }
+
+    pub(super) fn hears_all_servers(&self) -> bool {
+        let mut servers = self.others.iter().filter(|it| it.site.is_some());
+        servers.all(|it| it.is_heard)
+    }
+
+    /// Do more than half of the servers run, counting this node's?
+    pub(super) fn has_most_servers(&self) -> bool {
+        let servers = self.others.iter().filter(|it| it.site.is_some());
+        let running = servers.clone().filter(|it| it.may_have_server()).count();
+        is_majority(running + 1, servers.count() + 1)
+    }
+
+    /// Do more than half of these members answer?
+    pub(super) fn hears_most(&self, counts: impl Fn(&HomeMember<'_>) -> bool) -> bool {
+        let members = self.everyone().filter(|it| counts(it));
+        let heard = members.clone().filter(|it| it.is_heard).count();
+        is_majority(heard, members.count())
+    }
+
+    /// The same, or exactly half with the first of all among them, so that one of two nodes can go on alone.
+    pub(super) fn has_quorum(&self, counts: impl Fn(&HomeMember<'_>) -> bool) -> bool {
+        let members = self.everyone().filter(|it| counts(it));
+        let heard = members.clone().filter(|it| it.is_heard).count();
+        let first = members.clone().min_by_key(|it| (it.ordinal, it.node));
+        self.hears_most(&counts)
+            || 2 * heard == members.count() && first.is_some_and(|it| it.is_heard)
+    }
+}

@@ -1,0 +1,106 @@
+//! The message about homes that members exchange with each ping. It has the sender's whole state, so a lost one does no harm.
+
+use crate::ids::NodeId;
+use serde::{Deserialize, Serialize};
+use std::cmp::{Ordering, Reverse};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+/// Identifies a home.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum HomeKey {
+    /// The home of the mesh.
+    Mesh,
+    /// The home of the site with this name.
+    Site(String),
+}
+
+/// One node's time as a home, or its claim to the next.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Tenure {
+    /// Above every term that the node knew.
+    pub term: u64,
+    /// The node's ordinal. Of two tenures in one term, the lower ordinal wins, as it does for agents before 0.6.0.
+    pub ordinal: u16,
+    /// The node.
+    pub node: NodeId,
+}
+
+impl Ord for Tenure {
+    fn cmp(&self, other: &Tenure) -> Ordering {
+        let key = |it: &Tenure| (it.term, Reverse((it.ordinal, it.node)));
+        key(self).cmp(&key(other))
+    }
+}
+
+impl PartialOrd for Tenure {
+    fn partial_cmp(&self, other: &Tenure) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+/// Whether applications can write to a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Standing {
+    /// Its agent starts, or restarts with new settings.
+    #[default]
+    Starting,
+    /// They can.
+    Able,
+    /// They can, but the node is about to stop, and wants a successor.
+    Retiring,
+    /// They should not. Its server runs, and replicates.
+    Unable,
+    /// Its server is down or hangs, or its changes don't replicate. A witness is always down.
+    Down,
+    /// A lease decides that, because `[writes]` asks for one.
+    Enforced,
+}
+
+impl Standing {
+    pub(super) fn can_serve(self) -> bool {
+        matches!(self, Standing::Able | Standing::Retiring)
+    }
+}
+
+/// How far a member has made way for a claim.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Acknowledgement {
+    /// The claim.
+    pub claim: Tenure,
+    /// Have the sessions of the home's load balancers ended too? Otherwise the member has only turned those balancers away.
+    pub is_closed: bool,
+}
+
+/// One member's view of one home.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct HomeView {
+    /// The latest tenure that it knows. Its node is the *holder*.
+    pub latest: Option<Tenure>,
+    /// Its own claim, while it takes the home over.
+    pub claim: Option<Tenure>,
+    /// Its answer to the highest claim of another member.
+    pub acknowledgement: Option<Acknowledgement>,
+    /// Does it say yes to load balancers?
+    pub is_serving: bool,
+    /// Have all of them that name no site acted on that?
+    pub is_found: bool,
+    /// May the home's applications have written there what the holder has not applied?
+    pub is_unfenced: bool,
+    /// Does the holder's agent answer this member?
+    pub hears_holder: bool,
+    /// Does it also say yes to load balancers?
+    pub is_holder_serving: bool,
+}
+
+/// One member's state.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct HomeMessage {
+    /// Whether applications can write there.
+    pub standing: Standing,
+    /// Its view of each home.
+    pub homes: BTreeMap<HomeKey, HomeView>,
+    /// The load balancers of its site that don't name a site when they ask.
+    pub site_balancers: BTreeSet<IpAddr>,
+}
