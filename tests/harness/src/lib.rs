@@ -26,6 +26,7 @@ pub mod sickness;
 pub mod sites;
 pub mod stale;
 mod template;
+pub mod tenants;
 pub mod time;
 pub mod twin;
 pub mod workload;

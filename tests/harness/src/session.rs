@@ -8,7 +8,7 @@ use nix::sched::{CloneFlags, setns};
 use nix::unistd::User;
 use nix::{errno::Errno, libc};
 use std::fs::File;
-use std::net::TcpStream;
+use std::net::{SocketAddr, TcpStream};
 use std::os::unix::net::UnixStream;
 use std::thread;
 use std::time::Duration;
@@ -20,6 +20,31 @@ use tokio_postgres::{Client, Config, NoTls, SimpleQueryMessage};
 const CONNECT_MAX: Duration = Duration::from_secs(10);
 const STATEMENT_MAX: Duration = Duration::from_secs(60);
 
+/// Where and how an application connects.
+#[derive(Clone)]
+pub struct Entrance {
+    /// The network namespace in which it runs.
+    pub namespace: String,
+    /// The server or the load balancer.
+    pub address: SocketAddr,
+    /// Its role, password and database.
+    pub login: Config,
+}
+
+impl Entrance {
+    /// That of an application on this node.
+    #[must_use]
+    pub fn of(node: &Node) -> Entrance {
+        let mut login = Config::new();
+        login.user(APPLICATION).dbname(DATABASE);
+        Entrance {
+            namespace: node.namespace().to_owned(),
+            address: (node.address(), 5432).into(),
+            login,
+        }
+    }
+}
+
 /// Dropping it closes the connection.
 pub struct Session {
     client: Client,
@@ -30,12 +55,15 @@ pub struct Session {
 impl Session {
     /// Connects as an application on the node: over TCP, as an ordinary role.
     pub fn open(node: &Node) -> Result<Session> {
-        let socket = connect(node)?;
+        Session::open_at(&Entrance::of(node))
+    }
+
+    /// Connects as an application at any address.
+    pub fn open_at(entrance: &Entrance) -> Result<Session> {
+        let socket = connect(entrance)?;
         socket.set_nonblocking(true)?;
         socket.set_nodelay(true)?;
-        Session::start(Config::new().user(APPLICATION), || {
-            tokio::net::TcpStream::from_std(socket)
-        })
+        Session::start(&entrance.login, || tokio::net::TcpStream::from_std(socket))
     }
 
     /// Connects as the superuser, like [`Node::sql`].
@@ -44,19 +72,20 @@ impl Session {
         socket.set_nonblocking(true)?;
         let mut config = Config::new();
         config
+            .dbname(DATABASE)
             .user("postgres")
             .application_name(HARNESS)
             .options("-c search_path=\"$user\",public");
-        Session::start(&mut config, || tokio::net::UnixStream::from_std(socket))
+        Session::start(&config, || tokio::net::UnixStream::from_std(socket))
     }
 
-    fn start<S>(config: &mut Config, socket: impl FnOnce() -> std::io::Result<S>) -> Result<Session>
+    fn start<S>(config: &Config, socket: impl FnOnce() -> std::io::Result<S>) -> Result<Session>
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
         let runtime = Builder::new_current_thread().enable_all().build()?;
         let client = runtime.block_on(async {
-            let connecting = config.dbname(DATABASE).connect_raw(socket()?, NoTls);
+            let connecting = config.connect_raw(socket()?, NoTls);
             let (client, connection) = timeout(scaled(CONNECT_MAX), connecting).await??;
             tokio::spawn(connection);
             anyhow::Ok(client)
@@ -159,12 +188,12 @@ fn connect_locally(node: &Node) -> Result<UnixStream> {
 }
 
 /// A socket stays in the namespace in which it was created, so only a short-lived thread enters it.
-fn connect(node: &Node) -> Result<TcpStream> {
-    let namespace = File::open(format!("/run/netns/{}", node.namespace()))?;
-    let address = node.address();
+fn connect(entrance: &Entrance) -> Result<TcpStream> {
+    let namespace = File::open(format!("/run/netns/{}", entrance.namespace))?;
+    let address = entrance.address;
     let connecting = thread::spawn(move || {
         setns(namespace, CloneFlags::CLONE_NEWNET)?;
-        anyhow::Ok(TcpStream::connect((address, 5432))?)
+        anyhow::Ok(TcpStream::connect(address)?)
     });
     connecting
         .join()

@@ -142,6 +142,12 @@ fn while_all_write(
 
 /// What an operator adds to the configuration. The restart is the harness's, as it is systemd's elsewhere.
 fn configure(node: &Node) -> Result<()> {
+    configure_routing(node)?;
+    node.amend_agent("[durability]\ncopies = 2\n")
+}
+
+/// Opens the port for load balancers, and makes `node restart` wait for the harness.
+pub fn configure_routing(node: &Node) -> Result<()> {
     let wanted = restart_wanted(node);
     let command = format!(
         "touch {0}; while [ -e {0} ]; do sleep 0.02; done",
@@ -152,11 +158,16 @@ fn configure(node: &Node) -> Result<()> {
         "[postgres]\nclients = [\"10.77.0.14/32\"]\nrestart_command = [\"sh\", \"-c\", {command:?}]\n"
     );
     let text = text.replace("[postgres]\n", &postgres);
-    server_file(&node.config_file(), &text, 0o644)?;
-    node.amend_agent("[network]\nprobes = \"0.0.0.0:7434\"\n\n[durability]\ncopies = 2\n")
+    let probes = "[network]\nprobes = \"0.0.0.0:7434\"\n";
+    let text = match text.contains("[network]\n") {
+        true => text.replace("[network]\n", probes),
+        false => format!("{text}\n{probes}"),
+    };
+    server_file(&node.config_file(), &text, 0o644)
 }
 
-fn restart_wanted(node: &Node) -> PathBuf {
+/// While this file exists, the agent waits for a restart of its server.
+pub fn restart_wanted(node: &Node) -> PathBuf {
     node.file("run").join("restart-wanted")
 }
 

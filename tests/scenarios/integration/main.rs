@@ -27,6 +27,7 @@ mod forgetting;
 mod gate;
 mod gossip;
 mod grantors;
+mod hand_over;
 mod harness;
 mod home;
 mod idle;

@@ -10,8 +10,11 @@ use crate::seconds;
 use crate::volume::BlankVolume;
 use crate::yard::{VERSION, Yard, play_with};
 use anyhow::{Context, Result, ensure};
+use pgaa_agent::clock::Clocks;
 use pgaa_harness::command::clean;
 use pgaa_harness::process::Daemon;
+use pgaa_harness::session::Entrance;
+use pgaa_harness::tenants::{self, Tenant};
 use std::fs;
 use std::net::Ipv4Addr;
 
@@ -199,6 +202,45 @@ fn write_on(yard: &Yard, proxy: &Machine, host: u8, note: &str) -> Result<()> {
     .map(drop)
 }
 
+/// Reboots each server while both sites' applications read, modify and write their own rows through PgBouncer.
+fn reboot_under_load(yard: &Yard, servers: [&Machine; 2], proxies: [&Machine; 2]) -> Result<()> {
+    through(proxies[0], tenants::SCHEMA)?;
+    yard.await_answer(&servers, "select count(*) from tenant", "2")?;
+    let applications = [0, 1].map(|site| {
+        let mut login = tokio_postgres::Config::new();
+        login.user("shop").password(PASSWORD).dbname("shop");
+        let entrance = Entrance {
+            namespace: yard.network().namespace(proxies[site].name()),
+            address: (Ipv4Addr::LOCALHOST, 6432).into(),
+            login,
+        };
+        Tenant::start(site, entrance, Clocks::start())
+    });
+    let await_on = |site: usize, server: usize| {
+        let address = Ipv4Addr::new(10, 77, 0, [11, 12][server]);
+        let what = format!("the applications of site {site} write on {address}");
+        yard.eventually(seconds(90), &what, || applications[site].writes_on(address))
+    };
+    for site in [0, 1] {
+        await_on(site, site)?;
+        servers[site].power_off()?;
+        await_on(site, 1 - site)?;
+        servers[site].switch_on()?;
+        yard.await_mesh(MESH_MAX, &servers)?;
+        await_on(site, site)?;
+    }
+    for application in applications {
+        let log = application.stop()?;
+        eprintln!("{log}");
+        ensure!(log.errors.is_empty(), "these failed: {:?}", log.errors);
+        for server in servers {
+            let is_whole = || log.check(|query| super::application(server, query));
+            yard.eventually(seconds(60), "the tenant's rows are right", is_whole)?;
+        }
+    }
+    await_no_problems(yard, &servers)
+}
+
 #[test]
 fn two_sites_write_through_a_partition_and_the_loss_of_one() -> Result<()> {
     const NOTES: &str = "select string_agg(text, ' ' order by text) from note";
@@ -232,6 +274,8 @@ fn two_sites_write_through_a_partition_and_the_loss_of_one() -> Result<()> {
         write_on(yard, in_fra, 11, "1fra")?;
         write_on(yard, in_ams, 12, "1ams")?;
         yard.await_answer(&[fra, ams], NOTES, "1ams 1fra")?;
+
+        reboot_under_load(yard, [fra, ams], [in_fra, in_ams])?;
 
         // A new machine would replace a member that is cut off, but none arrives.
         yard.network().partition(&[&["a", "c", "d"], &["b", "e"]])?;

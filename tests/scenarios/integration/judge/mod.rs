@@ -4,6 +4,7 @@
 
 mod catalog;
 mod checks;
+mod commands;
 mod concurrent;
 mod damage;
 mod faults;
