@@ -157,6 +157,8 @@ impl BalancerLog {
             first_at: now,
             last_at: now,
             probes: 1,
+            // Until this node refuses it, it has no reason to look elsewhere.
+            consents: ANSWERS_MIN,
             ..Balancer::default()
         };
         let entry = self
