@@ -7,6 +7,7 @@ use anyhow::{Result, ensure};
 use pgaa_harness::answers::{await_admin_answer, await_answer};
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::node::Node;
+use pgaa_harness::session::Session;
 
 const TOKENS: &str = "create table token (id int primary key, state text unique);
     insert into token select i, 'old' || i from generate_series(1, 2) as i";
@@ -159,11 +160,16 @@ fn a_last_write_that_the_others_cannot_get_becomes_an_incident() -> Result<()> {
 fn a_node_that_leaves_hands_over_the_update_that_the_others_have_discarded() -> Result<()> {
     let schema = format!("{TOKENS}; {}", late_stream::SCHEMA);
     play_with(&schema, |cluster, [a, b, c]| {
-        let _lock = late_stream::hold(a, c)?;
+        // The leave would end an application's session, and so release its lock.
+        let lock = Session::open_as_admin(c)?;
+        lock.query("begin; select from public.late_stream where sender = 'a' for update")?;
+        a.application_sql("update late_stream set sender = sender where sender = 'a'")?;
         a.application_sql("delete from token where id = 2")?;
         await_answer(cluster, &[a, b], ALL_TOKENS, "1|old1")?;
         c.application_sql("update token set state = 'renewed' where id = 2")?;
         c.order(&["node", "leave"])?;
+        await_answer(cluster, &[a, b], ALL_TOKENS, "1|old1 2|renewed")?;
+        drop(lock);
         c.order(&["wait", "--for=left", "--timeout=100s"])?;
         cluster.eventually(seconds(60), "c is gone", |it| it.assembled_among(&[a, b]))?;
         await_answer(cluster, &[a, b], ALL_TOKENS, "1|old1 2|renewed")
