@@ -10,14 +10,14 @@ use super::client::pool::supported_format;
 use super::client::session::{Params, Session, Sql, scalar, sql};
 use migrations::MIGRATIONS;
 
-/// The files that the queries for rows need, each by the name of a function. A restored copy of an old backup lacks them.
+/// The files that the queries for rows need, each by the name of its newest function. A restored copy of an old backup lacks them.
 pub(super) const ROW_FUNCTIONS: [Sql; 2] = [
     Sql {
         name: "run_as",
         text: include_str!("functions/security/run_as.sql"),
     },
     Sql {
-        name: "key_index",
+        name: "equality",
         text: include_str!("functions/keys/key_index.sql"),
     },
 ];
