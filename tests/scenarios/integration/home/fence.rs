@@ -5,7 +5,7 @@ use crate::{RECOVERY_MAX, seconds};
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use pgaa_harness::answers::await_answer;
+use pgaa_harness::answers::{await_admin_answer, await_answer};
 use pgaa_harness::command::{run, server_file};
 use pgaa_harness::node::Node;
 use std::fs;
@@ -340,6 +340,33 @@ fn home_roles_write_on_the_home_and_all_others_anywhere() -> Result<()> {
             home.application_sql(INSERT)?;
             other.sql(INSERT)?;
             await_answer(cluster, members, "select count(*) from note", "5")
+        },
+    )
+}
+
+#[test]
+fn an_unsent_commit_of_a_home_role_that_conflicts_is_an_incident() -> Result<()> {
+    play_with(
+        "[writes]\nhome_roles = [\"app\"]\n",
+        |cluster, members, _| {
+            const STATE: &str = "select state from job";
+            let former = await_home(cluster, members)?;
+            former.application_sql("create table job (id int primary key, state text); insert into job values (1, 'new')")?;
+            await_answer(cluster, members, STATE, "new")?;
+            let session = pgaa_harness::session::Session::open(former)?;
+            cluster.net.isolate(former.name())?;
+            session.query("update job set state = 'unsent'")?;
+            await_home(cluster, &others(members, former))?
+                .application_sql("update job set state = 'later'")?;
+            cluster.net.heal()?;
+            await_answer(cluster, members, STATE, "later")?;
+            let lost = "select relation, key, lost_row ->> 'state' from pgaa.open_incidents() where kind = 'late'";
+            await_admin_answer(cluster, members, lost, "public.job|{1}|unsent")?;
+            cluster
+                .eventually(seconds(30), "status shows it", |_| {
+                    former.tells("late_commits", "former home")
+                })
+                .map(drop)
         },
     )
 }

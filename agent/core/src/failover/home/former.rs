@@ -2,6 +2,7 @@
 
 use super::balancers::BalancerLog;
 use super::members::HomeInputs;
+use super::message::Standing;
 use super::route::Route;
 use super::state::Home;
 use crate::ids::NodeId;
@@ -16,13 +17,13 @@ pub(super) struct UnfencedHolder {
 }
 
 impl Home {
-    pub fn note_unfenced_holder(&mut self, node: NodeId, since: Wall) {
+    pub fn note_unfenced_holder(&mut self, node: NodeId, since: Wall) -> &mut UnfencedHolder {
         self.returned_since.remove(&node);
         let holders = &mut self.stored.unfenced_holders;
         holders.entry(node).or_insert(UnfencedHolder {
             since,
             has_admitted: false,
-        });
+        })
     }
 
     /// Follows each former holder that returns, until its unsent commits have arrived.
@@ -40,9 +41,10 @@ impl Home {
             let Some(member) = inputs.other(*node) else {
                 return false;
             };
+            let is_enforced = member.is_heard && member.standing() == Standing::Enforced;
             self.followed
-                .extend(member.may_have_server().then_some(*node));
-            if !member.is_heard || is_unfenced && member.view(key).is_unfenced {
+                .extend((is_enforced || member.may_have_server()).then_some(*node));
+            if !member.is_heard || !is_enforced && is_unfenced && member.view(key).is_unfenced {
                 self.returned_since.remove(node);
                 return true;
             }

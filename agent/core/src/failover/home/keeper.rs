@@ -233,7 +233,7 @@ impl HomeKeeper {
     fn route(&self, key: &HomeKey, is_unnamed: bool) -> Route {
         let home = self.homes.get(key);
         let is_kept = home.is_some_and(|it| {
-            !it.is_left_to_older && !(is_unnamed && self.undisturbed.contains(key))
+            !(it.is_left_to_older || is_unnamed && self.undisturbed.contains(key))
         });
         match home {
             Some(home) if is_kept || *key == self.own_site => home.route,
@@ -346,6 +346,13 @@ impl HomeKeeper {
             (former.has_admitted || self.log.may_have_sessions(&home.key)).then_some(former.since)
         };
         self.homes.values().filter_map(since).min()
+    }
+
+    /// This node has followed the holder of a lease without its fence. Applications have relied on that home, with or without a balancer.
+    pub fn note_lost_lease_holder(&mut self, member: NodeId, since: Wall) {
+        if let Some(home) = self.homes.get_mut(&HomeKey::Mesh) {
+            home.note_unfenced_holder(member, since).has_admitted = true;
+        }
     }
 
     /// The sessions that must end now.

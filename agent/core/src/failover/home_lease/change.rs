@@ -38,8 +38,11 @@ pub async fn catch_up_for_release(host: &impl HomeLeaseHost) -> Result<Release, 
     fences.fenced(me).ok_or(Obstacle::Unable(me))?;
     catch_up(host, me, &fences.needed_by(me)?, || host.positions()).await?;
     let mut voters = fences.voters.iter().copied();
+    let divider = voters.find(|voter| fences.has_own_position(*voter));
+    // One node's incidents reach all.
+    fences.report_unfenced(host, vote.home.filter(|_| divider == Some(me)));
     Ok(Release {
-        divider: voters.find(|voter| fences.has_own_position(*voter)),
+        divider,
         values: fences.sequence_values(),
         succession: fences.succession(host, vote.home),
     })

@@ -151,6 +151,13 @@ impl Answers {
             && !others.candidates().is_empty()
     }
 
+    /// Tells the host if the former home's own position is missing among these fences.
+    pub(super) fn report_unfenced(&self, host: &impl HomeLeaseHost, former: Option<NodeId>) {
+        if let Some(former) = former.filter(|it| !self.has_own_position(*it)) {
+            host.note_unfenced(former);
+        }
+    }
+
     pub(super) fn highest_term(&self) -> u64 {
         self.of
             .values()
@@ -362,6 +369,7 @@ async fn open_term(
     };
     join(complete, await_followers(host, &fences)).await.0?;
     host.voter(|voter| voter.note_floor(fences.floor()));
+    fences.report_unfenced(host, former);
     let succession = fences.succession(host, former);
     let former = former.and_then(|it| fences.fenced(it));
     let is_handed_over =

@@ -219,6 +219,9 @@ pub trait HomeLeaseHost {
     async fn fence(&self) -> Option<(Lsn, String)>;
     /// Marks the commits of former homes that follow as late, and advances the local sequences to these values, or beyond them.
     async fn begin_term(&self, values: Vec<String>, succession: Succession) -> Option<()>;
+
+    /// Writes continue here without the fence of this former home, so its unsent commits may still arrive.
+    fn note_unfenced(&self, _former: NodeId) {}
 }
 
 /// How much a new home knows of the sequence values that were used.

@@ -368,6 +368,14 @@ impl HomeLeaseHost for LeaseHost<'_> {
         Some((position, ok_or_log("reading sequences", sequences)?))
     }
 
+    fn note_unfenced(&self, former: NodeId) {
+        // With one writer its late commits are withdrawn instead.
+        if self.node.settings.writes.mode != WriteMode::Home {
+            let keeper = &self.node.failover.homes.keeper;
+            keeper.with(|it, _| it.note_lost_lease_holder(former, self.wall()));
+        }
+    }
+
     async fn begin_term(&self, values: Vec<String>, succession: Succession) -> Option<()> {
         ok_or_log(
             "beginning the term",
