@@ -76,9 +76,11 @@ data:
     # All applications write to one node, the home. Two nodes never change one row at once.
     listen postgres
         bind *:5432
-        # After a start or reload every node counts as up until its first check. Connections wait for that.
+        # After a start or reload every node counts as up until its first check. Connections wait for that: the checks of
+        # without-home come later, and normally all fail. Otherwise the first connections wait for a second.
         tcp-request inspect-delay 1s
-        tcp-request content accept if { nbsrv(postgres) le 1 } || WAIT_END
+        tcp-request content accept if { nbsrv(without-home) eq 0 } || { var(proc.checked) -m found }
+        tcp-request content set-var(proc.checked) bool(1) if WAIT_END
         option httpchk GET /home
         http-check disable-on-404
         http-check expect status 200
@@ -253,7 +255,7 @@ spec:
     metadata:
       labels: {"app.kubernetes.io/component":"proxy","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa-proxy","app.kubernetes.io/version":"0.6.0"}
       annotations:
-        checksum/config: "350c8d3e63ab6d7053545a6407b3303f6838d378298488bf2a94f036df4b878c"
+        checksum/config: "e82d05cb26cbac3ba8a4c9c0e395acfc1d54ea6cb39019749338ece33e327df0"
     spec:
       automountServiceAccountToken: false
       # Kubernetes would set variables that begin with PGAA_, as the agent's settings do.
