@@ -28,6 +28,9 @@ pub const SCHEMA: &str = "create table tenant (id int primary key, last_invoice 
 pub const RESET: &str =
     "delete from invoice; update tenant set last_invoice = 0; update account set balance = 0";
 
+/// If a balancer closes a connection during a partition, the server doesn't learn of that, and the session would keep its locks.
+const ORPHAN_LIMIT: &str = "set local idle_in_transaction_session_timeout = '15s'";
+
 const CLIENTS: usize = 3;
 const PAUSE: Duration = Duration::from_millis(50);
 
@@ -142,7 +145,7 @@ impl Shared {
             let balance =
                 |id| format!("select balance from account where (tenant, id) = ({tenant}, {id})");
             let read = session.query(&format!(
-                "begin; select last_invoice + 1 from tenant where id = {tenant} for update; {}; {}; select host(inet_server_addr())",
+                "begin; {ORPHAN_LIMIT}; select last_invoice + 1 from tenant where id = {tenant} for update; {}; {}; select host(inet_server_addr())",
                 balance(payer),
                 balance(payee)
             ))?;
