@@ -115,6 +115,28 @@ fn the_last_write_wins_although_its_node_or_the_other_is_resynchronised() -> Res
 }
 
 #[test]
+fn a_truncate_of_a_node_that_is_resynchronised_removes_no_later_row_unnoticed() -> Result<()> {
+    play_with(TOKENS, |cluster, all @ [a, b, _]| {
+        with_gap(
+            cluster,
+            b,
+            &[
+                (b, "truncate token"),
+                (a, "insert into token values (3, 'later')"),
+            ],
+        )?;
+        was_recreated(cluster, b)?;
+        let incidents = "select kind, relation from pgaa.open_incidents()";
+        await_admin_answer(cluster, &all, incidents, "late_doubt|public.token")?;
+        ensure!(
+            a.order(&["conflict", "show"])?
+                .contains("rows that the others wrote meanwhile are gone")
+        );
+        Ok(())
+    })
+}
+
+#[test]
 fn two_nodes_that_lack_changes_take_turns_and_keep_their_last_writes() -> Result<()> {
     play_with(TOKENS, |cluster, all @ [a, b, c]| {
         cluster.net.isolate(a.name())?;

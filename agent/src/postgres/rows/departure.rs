@@ -80,6 +80,16 @@ impl Rows {
         Ok(own)
     }
 
+    /// Records an incident for each table that this node has truncated while it lacked changes of one of these members.
+    pub async fn record_truncated(&self, members: &[NodeId]) -> Result<(), SqlError> {
+        let members: Vec<uuid::Uuid> = members.iter().map(|it| it.0).collect();
+        let session = self.pool.take(Purpose::Record).await?;
+        session
+            .rows(&sql!("incidents_truncated"), &[&members])
+            .await
+            .map(drop)
+    }
+
     /// Records this node's rows with these keys as incidents. Each comes with whether another node has a row with its key.
     pub async fn record_unjudged(
         &self,

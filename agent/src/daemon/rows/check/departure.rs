@@ -52,6 +52,12 @@ pub async fn judge_before_departure(node: &Arc<RowsContext>, departure: Departur
     let arrived = participants.await_changes_of(&[node.id()]).await;
     arrived.map_err(to_error)?;
     node.postgres.rows.queue_own_deletes(None).await?;
+    if departure == Departure::Resync {
+        node.postgres
+            .rows
+            .record_truncated(&participants.nodes())
+            .await?;
+    }
     // A member that queues a key again in another form can move it behind the cursor.
     while judge_queues(&participants, departure).await? > 0 {}
     Ok(())

@@ -97,7 +97,7 @@ fn incident_summary(incident: &Incident) -> String {
         "unreadable" => format!(
             "has a row that could not be sent ({reason}); correct or delete it on the node that has it"
         ),
-        "late_doubt" => format!("was changed during a schema change; check it: {reason}"),
+        "late_doubt" => format!("was changed during a schema change or a TRUNCATE; check it: {reason}"),
         "late_insert" | "late_update" | "late_delete" => {
             format!("missed a {}: {reason}", incident.kind.replace('_', " "))
         }
