@@ -103,11 +103,19 @@ impl Home {
         }
     }
 
-    /// Records an incident for each row in which a former home's changes have conflicted here since that time.
-    pub async fn record_late_conflicts(&self, author: NodeId, since: Wall) -> Result<(), SqlError> {
+    /// Records an incident for each row in which a former home's changes have conflicted here since that time. `provider` is its
+    /// name in pglogical.
+    pub async fn record_late_conflicts(
+        &self,
+        (author, provider): (NodeId, &str),
+        since: Wall,
+    ) -> Result<(), SqlError> {
         let session = self.pool.take(Purpose::Copy).await?;
         session
-            .rows(&sql!("record_late_conflicts"), &[&author.0, &since.0])
+            .rows(
+                &sql!("record_late_conflicts"),
+                &[&author.0, &since.0, &provider],
+            )
             .await
             .map(drop)
     }

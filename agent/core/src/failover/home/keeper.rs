@@ -198,7 +198,7 @@ impl HomeKeeper {
         let is_unnamed = *probe == Probe::UnnamedSite;
         let (route, is_enforced) = (self.route(&key, is_unnamed), self.is_enforced());
         let needs_fence = self.unnamed.is_own(from);
-        let harmless_gap = if needs_fence {
+        let harmless_gap = if is_unnamed {
             Duration::ZERO
         } else {
             self.failover_time
@@ -239,7 +239,8 @@ impl HomeKeeper {
             Some(home) if is_kept || *key == self.own_site => home.route,
             Some(_) | None if self.is_serving(&self.own_site) => Route::Serve(Admission {
                 new: Some(Duration::ZERO),
-                returned: Some(Duration::ZERO),
+                // Its own site may be about to hand over. The gap is forgiven as soon as all servers answer.
+                returned: Some(self.failover_time * 2),
             }),
             Some(_) | None => self
                 .homes

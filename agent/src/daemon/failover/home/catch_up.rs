@@ -158,10 +158,11 @@ pub fn received_of(node: &FailoverContext, members: &[NodeId]) -> Positions {
 async fn record_incidents(node: &FailoverContext, member: NodeId, as_of: Mono) {
     let homes = &node.failover.homes;
     if let Some(since) = homes.keeper.with(|keeper, _| keeper.replaced_since(member))
+        && let Ok(provider) = provider_name(node, member)
         && let Err(error) = node
             .postgres
             .home
-            .record_late_conflicts(member, since)
+            .record_late_conflicts((member, &provider), since)
             .await
     {
         warn!("the conflicts of a former home are recorded as incidents later: {error}");

@@ -1,5 +1,6 @@
 -- Records an incident for each row in which a change of the node $1 has conflicted here since $2 (milliseconds since 1970). The version
--- that lost is kept if the history has all its values. Idempotent.
+-- that lost is kept if the history has all its values. $3 is the node's name in pglogical: the history may lack the author of a conflict
+-- that is still in the inbox. Idempotent.
 WITH conflict AS MATERIALIZED (
     SELECT h.conflict_id, q.relation,
            coalesce(pgaa.key_in(coalesce(h.local_tuple, h.remote_tuple)::jsonb, pg_catalog.to_regclass(q.relation)), '{}') AS key,
@@ -7,7 +8,10 @@ WITH conflict AS MATERIALIZED (
                 WHEN h.conflict_type <> 'delete_update' AND h.conflict_resolution = 'keep_local' THEN h.remote_tuple END AS lost_row
       FROM pgaa.conflict_history AS h
      CROSS JOIN LATERAL (SELECT pg_catalog.format('%I.%I', h.object_schema, h.object_name)) AS q(relation)
-     WHERE h.local_conflict_time >= pg_catalog.to_timestamp($2::int8 / 1000.0) AND h.remote_node = $1::uuid AND h.concurrent
+     WHERE h.local_conflict_time >= pg_catalog.to_timestamp($2::int8 / 1000.0) AND h.concurrent
+       AND (h.remote_node = $1::uuid OR h.conflict_id IN (
+                SELECT i.conflict_id FROM pgaa.conflict_inbox AS i
+                  JOIN pgaa.stream_nodes() AS n ON n.origin::int8 = i.origin WHERE 'pgaa_' || n.digits = $3::text))
        AND h.conflict_type IN ('insert_insert', 'update_update', 'delete_update', 'update_missing')
 )
 INSERT INTO pgaa.incident_outbox (id, kind, relation, key, lost_row, other_relation)
