@@ -288,3 +288,38 @@ fn a_home_moves_only_when_it_must_and_only_behind_a_fence() {
         }
     }
 }
+
+/// The first server retires, and the second is cut off at some point of the hand-over.
+fn interrupted_hand_over(seed: u64, traced: bool) -> Run {
+    let mut world = World::new(seed, traced);
+    // A balancer that names no site changes its server without a fence when one falls silent.
+    world.balancers.retain(|it| it.probe != Probe::UnnamedSite);
+    world.run(SETTLED_MS);
+    world.nodes[0].standing = Standing::Retiring;
+    let delay_ms = world.rng.random_range(0..1500);
+    world.run(delay_ms);
+    world.nodes[1].side = 1;
+    world.run(10_000);
+    world.heal();
+    world.nodes[0].standing = Standing::Able;
+    world.run(SETTLED_MS);
+    let is_stale = world.balancers.iter().any(|it| it.stale.contains(&(1, 0)));
+    Run {
+        verdict: match is_stale {
+            true => Err("the successor took writes without its predecessor's commits".to_owned()),
+            false => Ok(()),
+        },
+        trace: world.trace.take().unwrap_or_default(),
+        tally: Tally::new(),
+    }
+}
+
+#[test]
+fn a_successor_that_is_cut_off_does_not_complete_its_claim() {
+    try_all(
+        "a_successor_that_is_cut_off_does_not_complete_its_claim",
+        &[],
+        100,
+        interrupted_hand_over,
+    );
+}

@@ -15,6 +15,8 @@ pub(super) struct Claim {
     pub tenure: Tenure,
     /// When all members had closed.
     closed_at: Option<Mono>,
+    /// Has the holder answered during this claim?
+    has_heard_holder: bool,
 }
 
 impl Home {
@@ -58,22 +60,29 @@ impl Home {
             self.claim = Some(Claim {
                 tenure,
                 closed_at: None,
+                has_heard_holder: self.holder(inputs).is_some_and(|it| it.is_heard),
             });
         }
     }
 
     pub fn continue_claim(&mut self, inputs: &HomeInputs<'_>, log: &mut BalancerLog) {
         let is_beaten = self.rival_claim(inputs).max(self.stored.latest);
-        // A holder that others still hear has not failed, so its fence is needed.
-        let is_out_of_reach =
-            self.second_hand(inputs).next().is_some() && self.request != Some(Request::Force);
+        let hears_holder = self.holder(inputs).map(|it| it.is_heard);
+        // A holder that others still hear has not failed, so its fence is needed. If it falls silent during the claim, this node may
+        // be the one that is cut off, and only a new occasion can tell.
+        let is_out_of_reach = |it: &Claim| {
+            let has_fallen_silent = it.has_heard_holder && hears_holder == Some(false);
+            (has_fallen_silent || self.second_hand(inputs).next().is_some())
+                && self.request != Some(Request::Force)
+        };
         let is_valid = |it: &Claim| {
-            Some(it.tenure) > is_beaten && self.is_eligible(inputs) && !is_out_of_reach
+            Some(it.tenure) > is_beaten && self.is_eligible(inputs) && !is_out_of_reach(it)
         };
         let Some(mut claim) = self.claim.filter(is_valid) else {
             self.claim = None;
             return;
         };
+        claim.has_heard_holder |= hears_holder == Some(true);
         let writers: Vec<_> = self.writers(inputs).filter(|it| it.is_heard).collect();
         self.followed.extend(writers.iter().map(|it| it.node));
         let closed = Some(Acknowledgement {
