@@ -169,6 +169,11 @@ impl TwoSites<'_> {
                 for (server, lifecycle) in self.servers.iter().zip(&self.lifecycles) {
                     if restart_wanted(server).exists() {
                         let _alone = lifecycle.lock();
+                        // A server that has only just started may miss the signal.
+                        self.cluster
+                            .eventually(RECOVERY_MAX, "the server answers", |_| {
+                                server.sql("select").map(drop)
+                            })?;
                         server.stop_postgres()?;
                         server.start_postgres()?;
                         std::fs::remove_file(restart_wanted(server))?;
