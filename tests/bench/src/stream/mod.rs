@@ -1,7 +1,12 @@
 //! The stream of rows, beside PostgreSQL's own logical replication: processor time of six jobs, the highest rates, and
-//! the time from commit to arrival. The systems take turns, and the medians of their rounds are compared.
+//! the time from commit to arrival. All systems are up throughout, and take turns at each measurement, because a machine's speed
+//! drifts. A ratio is the median of the rounds' ratios.
 //!
-//! `SCALE=10` makes the jobs ten times as large. `ROUNDS=1`, `SYSTEMS=Mesh` and `JOBS=insert,tpcb-like` choose less.
+//! A job is measured until its rows have arrived, and until the agents have done what it has left for them. They do that up to
+//! half a minute later, so the second figure is also reported without what idle nodes use in that time.
+//!
+//! `SCALE=10` makes the jobs ten times as large. `ROUNDS=1` and `JOBS=insert,tpcb-like` choose less, and `SETTLE=0` ends each
+//! job at its arrival. `CONTROLS=native,/path/to/pgaa-agent` also compares with a mesh of another agent.
 
 pub mod systems;
 
@@ -11,13 +16,24 @@ use anyhow::{Context, Result};
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::command::{run, server_file};
 use pgaa_harness::node::Node;
+use pgaa_harness::release;
 use pgaa_harness::scenario::play_unstarted;
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::env::var;
+use std::path::Path;
+use std::thread::sleep;
+use std::time::Duration;
 use systems::System;
+
+/// The name of the mesh that is measured.
+const OURS: &str = "pgaa";
 
 /// Each rate is tried for so long, seconds.
 const TRIAL_S: u32 = 8;
+
+/// How long idle nodes are measured.
+const REST: Duration = Duration::from_secs(20);
 
 /// The scripts of pgbench whose highest rate is measured. The second is its default.
 const BUILTINS: [&str; 2] = ["simple-update", "tpcb-like"];
@@ -35,7 +51,9 @@ enum Work {
 }
 
 /// The name, the writing node, and the work.
-const JOBS: [(&str, usize, Work); 6] = [
+type Job = (&'static str, usize, Work);
+
+const JOBS: [Job; 6] = [
     (
         "insert",
         0,
@@ -68,107 +86,183 @@ const JOBS: [(&str, usize, Work); 6] = [
     ),
 ];
 
-/// Is `name` in the list that this variable has, if it has one?
-fn is_chosen(variable: &str, name: &str) -> bool {
-    var(variable).map_or(true, |chosen| chosen.split(',').any(|one| one == name))
+/// Does `JOBS` name it, or is that not set?
+fn is_chosen(name: &str) -> bool {
+    var("JOBS").map_or(true, |chosen| chosen.split(',').any(|one| one == name))
 }
 
 /// What was measured, with its unit, and its value.
 type Figures = Vec<(String, f64)>;
 
+/// One step of a round.
+type Step<'a> = Box<dyn Fn(&Trial<'_>) -> Result<Figures> + 'a>;
+
 /// Measures and reports.
 pub fn compare() -> Result<()> {
-    let scale = number_or("SCALE", 1)?;
-    let mut rounds: [Vec<Figures>; 2] = Default::default();
-    for _ in 0..number_or("ROUNDS", 3)? {
-        let systems = [System::Native, System::Mesh].into_iter().zip(&mut rounds);
-        for (system, rounds) in systems.filter(|it| is_chosen("SYSTEMS", &format!("{:?}", it.0))) {
-            play_unstarted(3, |cluster| {
-                system.start(cluster)?;
-                let marks = Cell::new(0);
-                rounds.push(
-                    Trial {
-                        system,
-                        cluster,
-                        scale,
-                        marks,
-                    }
-                    .run()?,
-                );
-                Ok(())
-            })?;
+    let controls = var("CONTROLS").unwrap_or_else(|_| "native".to_owned());
+    let names: Vec<&str> = [OURS].into_iter().chain(controls.split(',')).collect();
+    start_all(&names, &[])
+}
+
+/// Starts the systems that are still missing, and then compares all.
+fn start_all(missing: &[&str], started: &[&Trial<'_>]) -> Result<()> {
+    let Some((name, rest)) = missing.split_first() else {
+        return take_turns(started);
+    };
+    play_unstarted(3, |cluster| {
+        let trial = Trial::start(name, cluster)?;
+        start_all(rest, &[started, &[&trial]].concat())
+    })
+}
+
+fn steps() -> Vec<Step<'static>> {
+    let mut steps: Vec<Step<'_>> = vec![Box::new(|it| it.begin_round())];
+    for job in JOBS.iter().filter(|job| is_chosen(job.0)) {
+        steps.push(Box::new(|it| it.job(job)));
+    }
+    if is_chosen("latency") {
+        steps.push(Box::new(|it| it.latency()));
+    }
+    for builtin in BUILTINS.into_iter().filter(|it| is_chosen(it)) {
+        let name = format!("{builtin}, commits a second");
+        steps.push(Box::new(move |it| {
+            Ok(vec![(name.clone(), it.highest_rate(builtin)?)])
+        }));
+    }
+    steps
+}
+
+fn take_turns(trials: &[&Trial<'_>]) -> Result<()> {
+    let (steps, mut figures) = (steps(), vec![Figures::new(); trials.len()]);
+    for round in 0..number_or("ROUNDS", 3)? as usize {
+        for (step, turn) in steps
+            .iter()
+            .flat_map(|it| (0..trials.len()).map(move |turn| (it, turn)))
+        {
+            let index = (round + turn) % trials.len();
+            figures[index].extend(step(trials[index])?);
         }
     }
-    let names = rounds
-        .iter()
-        .flatten()
-        .next()
-        .context("SYSTEMS names neither Native nor Mesh")?;
-    for (index, (name, _)) in names.iter().enumerate() {
-        let [native, mesh] = rounds
-            .each_ref()
-            .map(|rounds| median(&mut rounds.iter().map(|it| it[index].1).collect::<Vec<f64>>()));
-        report(
-            &format!("{name}: pgaa / native"),
-            &format!("{mesh:.2} / {native:.2} = {:.2}", mesh / native),
-            "1",
-        );
+    for (control, theirs) in trials.iter().zip(&figures).skip(1) {
+        report_ratios(&figures[0], control.name, theirs);
     }
     Ok(())
 }
 
+fn report_ratios(ours: &Figures, control: &str, theirs: &Figures) {
+    let mut reported = BTreeSet::new();
+    for (name, _) in ours.iter().filter(|it| reported.insert(&it.0)) {
+        let [mut ours, mut theirs] = [ours, theirs].map(|figures| {
+            let named = figures.iter().filter(|it| it.0 == *name);
+            named.map(|it| it.1).collect::<Vec<f64>>()
+        });
+        let mut ratios: Vec<f64> = ours.iter().zip(&theirs).map(|(a, b)| a / b).collect();
+        let [ours, theirs, ratio] = [&mut ours, &mut theirs, &mut ratios].map(|it| median(it));
+        let (least, most) = (ratios[0], ratios[ratios.len() - 1]);
+        report(
+            &format!("{name}: {OURS} / {control}"),
+            &format!("{ours:.2} / {theirs:.2}, ratio {ratio:.2} ({least:.2} to {most:.2})"),
+            "0.9",
+        );
+    }
+}
+
 struct Trial<'a> {
+    name: &'a str,
     system: System,
     cluster: &'a Cluster,
     scale: u32,
     marks: Cell<u32>,
+    /// The processor seconds that all nodes use in an idle second. `None` if jobs end at their arrival.
+    idle_rate: Option<f64>,
 }
 
-impl Trial<'_> {
-    fn run(&self) -> Result<Figures> {
-        let nodes: [&Node; 3] = self.cluster.each()?;
-        let mut figures = Figures::new();
-        self.prepare("insert into owner select generate_series(0, 99)")?;
-        for (name, writer, work) in JOBS.iter().filter(|job| is_chosen("JOBS", job.0)) {
-            let writer = nodes[if self.system == System::Native {
-                0
-            } else {
-                *writer
-            }];
-            let before = Times::of(&nodes)?;
-            self.work(writer, work)?;
-            self.await_arrival(writer)?;
-            self.system.await_quiet(self.cluster)?;
+impl<'a> Trial<'a> {
+    /// The name is [`OURS`], `native`, or the path of an agent.
+    fn start(name: &'a str, cluster: &'a Cluster) -> Result<Trial<'a>> {
+        let system = if name == "native" {
+            System::Native
+        } else {
+            System::Mesh
+        };
+        if system == System::Mesh && name != OURS {
+            let install = |node| release::install(node, Path::new(name));
+            cluster.nodes().iter().try_for_each(install)?;
+        }
+        system.start(cluster)?;
+        let mut trial = Trial {
+            name,
+            system,
+            cluster,
+            scale: number_or("SCALE", 1)?,
+            marks: Cell::new(0),
+            idle_rate: None,
+        };
+        let writer = &cluster.nodes()[0];
+        writer.application_sql("insert into owner select generate_series(0, 99)")?;
+        if BUILTINS.into_iter().any(is_chosen) {
+            writer.application_sql(PGBENCH_ROWS)?;
+        }
+        if number_or("SETTLE", 1)? > 0 {
+            trial.await_arrival(writer)?;
+            system.await_quiet(cluster)?;
+            trial.idle_rate = Some(trial.measure_idle_rate()?);
+        }
+        Ok(trial)
+    }
+
+    /// Empties the jobs' tables. Autovacuum is to find nothing to do in the others.
+    fn begin_round(&self) -> Result<Figures> {
+        let nodes = self.cluster.nodes();
+        nodes[0].application_sql("delete from bulk; delete from arrival")?;
+        self.await_arrival(&nodes[0])?;
+        for node in nodes {
+            node.sql("vacuum analyze owner, pgbench_accounts")?;
+            node.sql("vacuum bulk, queue")?;
+            node.sql("checkpoint")?;
+        }
+        let Some(idle_rate) = self.idle_rate else {
+            return Ok(Figures::new());
+        };
+        self.system.await_quiet(self.cluster)?;
+        Ok(vec![("idle, % of a core".to_owned(), 100.0 * idle_rate)])
+    }
+
+    fn measure_idle_rate(&self) -> Result<f64> {
+        // The agents slow down only after some idle seconds.
+        sleep(REST / 2);
+        let nodes = self.cluster.all();
+        let before = Times::of(&nodes)?;
+        sleep(REST);
+        let used = Times::of(&nodes)?.since(&before);
+        Ok(used.values().sum::<f64>() / REST.as_secs_f64())
+    }
+
+    fn job(&self, (name, writer, work): &Job) -> Result<Figures> {
+        let nodes = self.cluster.all();
+        let writer = match self.system {
+            System::Native => nodes[0],
+            System::Mesh => nodes[*writer],
+        };
+        let before = Times::of(&nodes)?;
+        let used_until = |moment: &str| {
             let used = Times::of(&nodes)?.since(&before);
-            println!("{:?}, {name}, processor seconds: {used:.2?}", self.system);
-            figures.push((format!("{name}, processor seconds"), used.values().sum()));
-        }
-        if is_chosen("JOBS", "latency") {
-            figures.extend(self.latency()?);
-        }
-        let builtins = BUILTINS.into_iter().filter(|it| is_chosen("JOBS", it));
-        for (index, builtin) in builtins.enumerate() {
-            if index == 0 {
-                self.prepare(PGBENCH_ROWS)?;
-            }
+            println!("{}, {name}, until {moment}: {used:.2?}", self.name);
+            anyhow::Ok(used.values().sum::<f64>())
+        };
+        self.work(writer, work)?;
+        self.await_arrival(writer)?;
+        let mut figures = vec![(format!("{name}, s until arrival"), used_until("arrival")?)];
+        if let Some(idle_rate) = self.idle_rate {
+            let waited = seconds_of(|| self.system.await_quiet(self.cluster))?;
+            let used = used_until("quiet")?;
+            figures.push((format!("{name}, s until quiet"), used));
             figures.push((
-                format!("{builtin}, commits a second"),
-                self.highest_rate(builtin)?,
+                format!("{name}, the same without idling"),
+                used - idle_rate * waited,
             ));
         }
         Ok(figures)
-    }
-
-    /// Fills tables. Autovacuum is to find nothing to do about that during the measurement.
-    fn prepare(&self, statements: &str) -> Result<()> {
-        let nodes = self.cluster.nodes();
-        nodes[0].application_sql(statements)?;
-        self.await_arrival(&nodes[0])?;
-        for node in nodes {
-            node.sql("vacuum analyze owner, bulk, pgbench_accounts")?;
-            node.sql("checkpoint")?;
-        }
-        self.system.await_quiet(self.cluster)
     }
 
     fn work(&self, writer: &Node, work: &Work) -> Result<()> {
@@ -236,8 +330,8 @@ impl Trial<'_> {
                 *seconds *= 1e6 / rate / f64::from(TRIAL_S);
             }
             println!(
-                "{:?}, {builtin}, {rate:.0}/s, lag {lag:.2} s, microseconds for each: {used:.0?}",
-                self.system
+                "{}, {builtin}, {rate:.0}/s, lag {lag:.2} s, microseconds for each: {used:.0?}",
+                self.name
             );
             if lag < 1.0 {
                 return Ok(rate);

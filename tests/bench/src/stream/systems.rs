@@ -12,12 +12,13 @@ const SETTINGS: &str =
 /// What the agents set themselves.
 const BY_HAND: &str = "listen_addresses = '*'\nwal_level = logical\nssl = on\n";
 
-/// The tables of pgbench are those of `pgbench -i --foreign-keys`.
+/// The tables of pgbench are those of `pgbench -i --foreign-keys`. Those of the jobs have no autovacuum: a mesh's job is
+/// measured for longer, so only that would include it.
 const TABLES: &str = "
     create table owner (id int primary key);
-    create table bulk (id int primary key, owner int references owner, n int, note text);
+    create table bulk (id int primary key, owner int references owner, n int, note text) with (autovacuum_enabled = off);
     create index on bulk (owner); create index on bulk (n);
-    create table queue (id int primary key, owner int references owner, note text);
+    create table queue (id int primary key, owner int references owner, note text) with (autovacuum_enabled = off);
     create table attempt (job int primary key references queue);
     create table mark (id int primary key);
     create table arrival (id uuid primary key, sent timestamptz, received timestamptz);
