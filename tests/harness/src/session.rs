@@ -56,8 +56,19 @@ impl Entrance {
 /// Dropping it closes the connection.
 pub struct Session {
     client: Client,
-    runtime: Runtime,
+    /// It is dropped after the client.
+    driver: Driver,
     statement_max: Duration,
+}
+
+/// Runs the connection's task.
+struct Driver(Runtime);
+
+impl Drop for Driver {
+    /// Lets the task send `Terminate`. Otherwise the server would count an abandoned session.
+    fn drop(&mut self) {
+        self.0.block_on(tokio::task::yield_now());
+    }
 }
 
 impl Session {
@@ -112,7 +123,7 @@ impl Session {
         })?;
         Ok(Session {
             client,
-            runtime,
+            driver: Driver(runtime),
             statement_max: STATEMENT_MAX,
         })
     }
@@ -144,11 +155,8 @@ impl Session {
             )
         };
         let mut rows = Vec::new();
-        for message in self
-            .runtime
-            .block_on(answer)
-            .with_context(|| statements.to_owned())?
-        {
+        let messages = self.driver.0.block_on(answer);
+        for message in messages.with_context(|| statements.to_owned())? {
             if let SimpleQueryMessage::Row(row) = message {
                 rows.push(
                     (0..row.len())
