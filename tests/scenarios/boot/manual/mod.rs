@@ -11,6 +11,7 @@ mod new_machines;
 mod nodes;
 mod page;
 mod production;
+mod release_notes;
 mod s3;
 mod uninstall;
 mod updates;

@@ -49,7 +49,7 @@ pub(super) fn page_with_package(yard: &mut Yard, laptop: &Laptop) -> Result<(Sec
 }
 
 /// Runs a block that reaches a node by ssh on that node, and returns a file that it has written.
-fn fetch(node: &Machine, block: &str, file: &str) -> Result<String> {
+pub(super) fn fetch(node: &Machine, block: &str, file: &str) -> Result<String> {
     follow(node, &format!("ssh() {{ \"${{@:3}}\"; }}\n{block}"))?;
     Ok(node.run("cat", &[&format!("/root/{file}")])? + "\n")
 }
@@ -168,7 +168,7 @@ fn one_page_leads_from_empty_machines_to_a_drill() -> Result<()> {
 }
 
 /// Runs a statement through a site's PgBouncer.
-fn through(proxy: &Machine, statement: &str) -> Result<String> {
+pub(super) fn through(proxy: &Machine, statement: &str) -> Result<String> {
     let url = "postgresql://shop@127.0.0.1:6432/shop?sslmode=require";
     proxy.run(
         "env",
@@ -203,29 +203,38 @@ fn write_on(yard: &Yard, proxy: &Machine, host: u8, note: &str) -> Result<()> {
     .map(drop)
 }
 
-/// Reboots each server while both sites' applications read, modify and write their own rows through PgBouncer.
-fn reboot_under_load(yard: &Yard, servers: [&Machine; 2], proxies: [&Machine; 2]) -> Result<()> {
-    through(proxies[0], tenants::SCHEMA)?;
-    yard.await_answer(&servers, "select count(*) from tenant", "2")?;
+/// Starts a site's application, which reads, modifies and writes its own rows through PgBouncer.
+pub(super) fn start_tenant(
+    yard: &Yard,
+    site: usize,
+    proxy: &Machine,
+    role: &str,
+) -> Result<Tenant> {
     // These clients have no TLS, which PgBouncer requires over TCP.
-    let sockets = [
-        proxies[0].path("/run/postgresql")?,
-        proxies[1].path("/run/postgresql")?,
+    let mut login = tokio_postgres::Config::new();
+    login
+        .user(role)
+        .password(PASSWORD)
+        .host_path(proxy.path("/run/postgresql")?)
+        .dbname("shop");
+    let entrance = Entrance {
+        namespace: yard.network().namespace(proxy.name()),
+        address: (Ipv4Addr::LOCALHOST, 6432).into(),
+        login,
+    };
+    Ok(Tenant::start_with_jobs(site, entrance, Clocks::start()))
+}
+
+/// Reboots each server while both sites' applications write as their site's role.
+pub(super) fn reboot_under_load(
+    yard: &Yard,
+    servers: [&Machine; 2],
+    proxies: [&Machine; 2],
+) -> Result<()> {
+    let applications = [
+        start_tenant(yard, 0, proxies[0], "shop_fra")?,
+        start_tenant(yard, 1, proxies[1], "shop_ams")?,
     ];
-    let applications = [0, 1].map(|site| {
-        let mut login = tokio_postgres::Config::new();
-        login
-            .user(["shop_fra", "shop_ams"][site])
-            .password(PASSWORD)
-            .host_path(&sockets[site])
-            .dbname("shop");
-        let entrance = Entrance {
-            namespace: yard.network().namespace(proxies[site].name()),
-            address: (Ipv4Addr::LOCALHOST, 6432).into(),
-            login,
-        };
-        Tenant::start_with_jobs(site, entrance, Clocks::start())
-    });
     let await_on = |site: usize, server: usize| {
         let address = Ipv4Addr::new(10, 77, 0, [11, 12][server]);
         let what = format!("the applications of site {site} write on {address}");
@@ -285,6 +294,8 @@ fn two_sites_write_through_a_partition_and_the_loss_of_one() -> Result<()> {
         write_on(yard, in_ams, 12, "1ams")?;
         yard.await_answer(&[fra, ams], NOTES, "1ams 1fra")?;
 
+        through(in_fra, tenants::SCHEMA)?;
+        yard.await_answer(&[fra, ams], "select count(*) from tenant", "2")?;
         reboot_under_load(yard, [fra, ams], [in_fra, in_ams])?;
 
         // A new machine would replace a member that is cut off, but none arrives.
