@@ -3,7 +3,7 @@
 //! drifts. A ratio is the median of the rounds' ratios.
 //!
 //! A job is measured until its rows have arrived, and until the agents have done what it has left for them. They do that up to
-//! half a minute later, so the second figure is also reported without what idle nodes use in that time.
+//! half a minute later, so the second figure includes what idle nodes use in that time.
 //!
 //! `SCALE=10` makes the jobs ten times as large. `ROUNDS=1` and `JOBS=insert,tpcb-like` choose less, and `SETTLE=0` ends each
 //! job at its arrival. `CONTROLS=native,/path/to/pgaa-agent` also compares with a mesh of another agent.
@@ -22,8 +22,6 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::env::var;
 use std::path::Path;
-use std::thread::sleep;
-use std::time::Duration;
 use systems::System;
 
 /// The name of the mesh that is measured.
@@ -31,9 +29,6 @@ const OURS: &str = "pgaa";
 
 /// Each rate is tried for so long, seconds.
 const TRIAL_S: u32 = 8;
-
-/// How long idle nodes are measured.
-const REST: Duration = Duration::from_secs(20);
 
 /// The scripts of pgbench whose highest rate is measured. The second is its default.
 const BUILTINS: [&str; 2] = ["simple-update", "tpcb-like"];
@@ -173,8 +168,8 @@ struct Trial<'a> {
     cluster: &'a Cluster,
     scale: u32,
     marks: Cell<u32>,
-    /// The processor seconds that all nodes use in an idle second. `None` if jobs end at their arrival.
-    idle_rate: Option<f64>,
+    /// Do jobs last until the agents are quiet?
+    settles: bool,
 }
 
 impl<'a> Trial<'a> {
@@ -190,23 +185,18 @@ impl<'a> Trial<'a> {
             cluster.nodes().iter().try_for_each(install)?;
         }
         system.start(cluster)?;
-        let mut trial = Trial {
+        let trial = Trial {
             name,
             system,
             cluster,
             scale: number_or("SCALE", 1)?,
             marks: Cell::new(0),
-            idle_rate: None,
+            settles: number_or("SETTLE", 1)? > 0,
         };
         let writer = &cluster.nodes()[0];
         writer.application_sql("insert into owner select generate_series(0, 99)")?;
         if BUILTINS.into_iter().any(is_chosen) {
             writer.application_sql(PGBENCH_ROWS)?;
-        }
-        if number_or("SETTLE", 1)? > 0 {
-            trial.await_arrival(writer)?;
-            system.await_quiet(cluster)?;
-            trial.idle_rate = Some(trial.measure_idle_rate()?);
         }
         Ok(trial)
     }
@@ -221,21 +211,10 @@ impl<'a> Trial<'a> {
             node.sql("vacuum bulk, queue")?;
             node.sql("checkpoint")?;
         }
-        let Some(idle_rate) = self.idle_rate else {
-            return Ok(Figures::new());
-        };
-        self.system.await_quiet(self.cluster)?;
-        Ok(vec![("idle, % of a core".to_owned(), 100.0 * idle_rate)])
-    }
-
-    fn measure_idle_rate(&self) -> Result<f64> {
-        // The agents slow down only after some idle seconds.
-        sleep(REST / 2);
-        let nodes = self.cluster.all();
-        let before = Times::of(&nodes)?;
-        sleep(REST);
-        let used = Times::of(&nodes)?.since(&before);
-        Ok(used.values().sum::<f64>() / REST.as_secs_f64())
+        if self.settles {
+            self.system.await_quiet(self.cluster)?;
+        }
+        Ok(Figures::new())
     }
 
     fn job(&self, (name, writer, work): &Job) -> Result<Figures> {
@@ -253,14 +232,9 @@ impl<'a> Trial<'a> {
         self.work(writer, work)?;
         self.await_arrival(writer)?;
         let mut figures = vec![(format!("{name}, s until arrival"), used_until("arrival")?)];
-        if let Some(idle_rate) = self.idle_rate {
-            let waited = seconds_of(|| self.system.await_quiet(self.cluster))?;
-            let used = used_until("quiet")?;
-            figures.push((format!("{name}, s until quiet"), used));
-            figures.push((
-                format!("{name}, the same without idling"),
-                used - idle_rate * waited,
-            ));
+        if self.settles {
+            self.system.await_quiet(self.cluster)?;
+            figures.push((format!("{name}, s until quiet"), used_until("quiet")?));
         }
         Ok(figures)
     }
