@@ -80,9 +80,16 @@ fn the_pooler_keeps_its_connections_and_follows_restarts_and_passwords() -> Resu
         restart(cluster, members, &writers)?;
 
         let since = writers.clocks.mono();
-        home(members)?.sql("create role boss login superuser password 'x'; create role late login password 'y'; alter role pooled password 'new'")?;
-        cluster.eventually(seconds(30), "the new logins work", |_| {
+        home(members)?.sql(
+            "create role boss login superuser password 'x'; create role late login password 'y'",
+        )?;
+        cluster.eventually(seconds(30), "the new role logs in", |_| {
             ensure!(through(host, "late:y", "verify-full")? == "late");
+            Ok(())
+        })?;
+        // PgBouncer opens no connection for the role until a client has logged in with the new password, so that comes next.
+        home(members)?.sql("alter role pooled password 'new'")?;
+        cluster.eventually(seconds(30), "the new password works", |_| {
             through(host, "pooled:new", "verify-full").map(drop)
         })?;
         is_refused(
