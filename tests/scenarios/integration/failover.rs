@@ -8,6 +8,7 @@ use crate::{ASSEMBLY_MAX, RECOVERY_MAX, seconds};
 use anyhow::{Context, Result, ensure};
 use pgaa_base::clock::Clocks;
 use pgaa_core::failover::home::HomePace;
+use pgaa_core::status::EnforcedFor;
 use pgaa_core::time::Mono;
 use pgaa_harness::balancer;
 use pgaa_harness::cluster::Cluster;
@@ -54,6 +55,35 @@ fn no_transaction_fails_when_the_home_restarts_or_leaves() -> Result<()> {
     while_all_write(|cluster, (members, _), writers| {
         restart(cluster, members, &writers)?;
         leave(cluster, members, writers)
+    })
+}
+
+/// Each row takes the other nodes a tenth of a second to apply.
+const SLOW_TABLE: &str = "
+    create table public.slow (id int primary key);
+    create function public.dawdle() returns trigger language plpgsql as 'begin perform pg_sleep(0.1); return new; end';
+    create trigger dawdle before insert on public.slow for each row execute function public.dawdle();
+    alter table public.slow enable replica trigger dawdle";
+
+/// The backlog lasts longer than PgBouncer lets a client wait.
+#[test]
+fn the_one_writer_serves_until_its_successor_has_applied_a_backlog() -> Result<()> {
+    while_all_write(|cluster, (members, _), writers| {
+        members[0].application_sql(SLOW_TABLE)?;
+        cluster.await_schema_on(members[0], members)?;
+        members[0].order(&["config", "set", "writes.mode=home"])?;
+        cluster.eventually(RECOVERY_MAX, "the home is enforced", |_| {
+            for node in members {
+                ensure!(node.status()?.home.enforced_for == EnforcedFor::AllRoles);
+            }
+            Ok(())
+        })?;
+        moved(cluster, members, &writers)?;
+        home(members)?.application_sql(
+            "do 'begin for id in 1..140 loop insert into public.slow values (id); commit; end loop; end'",
+        )?;
+        restart_within(RECOVERY_MAX, cluster, members, &writers)?;
+        each_has_all(cluster, members, &writers.stop()?)
     })
 }
 
@@ -467,11 +497,20 @@ fn moved(cluster: &Cluster, left: &[&Node], writers: &Writers) -> Result<()> {
 
 /// PostgreSQL on the home is restarted by command.
 fn restart(cluster: &Cluster, members: &[&Node], writers: &Writers) -> Result<()> {
+    restart_within(seconds(20), cluster, members, writers)
+}
+
+fn restart_within(
+    drain_max: Duration,
+    cluster: &Cluster,
+    members: &[&Node],
+    writers: &Writers,
+) -> Result<()> {
     let (old, since) = (home(members)?, writers.clocks.mono());
     std::thread::scope(|scope| {
-        let command = scope.spawn(|| old.order(&["node", "restart"]));
+        let command = scope.spawn(|| old.ask_within(90, &["node", "restart"]));
         let wanted = restart_wanted(old);
-        cluster.eventually(seconds(20), "the agent restarts PostgreSQL", |_| {
+        cluster.eventually(drain_max, "the agent restarts PostgreSQL", |_| {
             ensure!(wanted.exists(), "not yet");
             Ok(())
         })?;
@@ -482,9 +521,9 @@ fn restart(cluster: &Cluster, members: &[&Node], writers: &Writers) -> Result<()
         old.stop_postgres()?;
         old.start_postgres()?;
         fs::remove_file(&wanted)?;
-        command
-            .join()
-            .map_err(|_| anyhow::anyhow!("the command panicked"))?
+        let said = command.join().ok().context("the command panicked")??;
+        ensure!(said.status.success(), "{said:?}");
+        Ok(())
     })?;
     let after = writers.clocks.mono();
     cluster.eventually(RECOVERY_MAX, "the mesh is whole again", |c| {

@@ -57,6 +57,8 @@ pub async fn drain_node(node: &Arc<FailoverContext>, reason: &'static str) -> Dr
     }
     let time_limit = node.settings.network.drain;
     let waits = has_balancers(node);
+    // Once the balancers are refused, their applications wait for whatever a lease's successor has yet to apply.
+    super::lease::await_backlogs(node).await;
     node.failover.balancers.set_avoided(true);
     // An enforced home refuses writes as soon as it has handed over, so the poolers must close their connections first.
     if node.home_lease.holds_any() {

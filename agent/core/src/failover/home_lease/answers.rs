@@ -292,6 +292,11 @@ impl Answers {
         });
         candidates
     }
+
+    /// The node that `home` hands over to when it retires.
+    pub(super) fn successor_of(&self, home: NodeId) -> Option<NodeId> {
+        self.candidates().into_iter().find(|it| *it != home)
+    }
 }
 
 pub(super) fn first_lacking_author(

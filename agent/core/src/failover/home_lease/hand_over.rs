@@ -46,6 +46,25 @@ pub(super) async fn successor_in_own_site(
     select(pin!(exchange), pin!(expiry)).await.factor_first().0
 }
 
+/// Lets the next home apply this node's changes while writes go on. Returns when it has caught up, or stops gaining on the writes.
+pub async fn await_successor_backlog(host: &impl HomeLeaseHost) -> Option<()> {
+    let polled = Answers::gather_answers(host, HomeRequest::Poll).await;
+    let to = polled.successor_of(host.me())?;
+    let mut previous = Duration::MAX;
+    loop {
+        // Each round leaves the changes that were written during it.
+        let (written, _) = host.fence().await?;
+        let (needed, began) = ([(host.me(), written)].into(), host.now());
+        let theirs = || positions_of(host, to);
+        catch_up(host, to, &needed, theirs).await.ok()?;
+        let elapsed = host.now().since(began);
+        if elapsed <= host.pace().period || elapsed >= previous {
+            return Some(());
+        }
+        previous = elapsed;
+    }
+}
+
 /// Hands the lease over to `to`. `named` is the node that the local server's error messages name as the home, and is updated.
 pub(super) async fn hand_over(
     host: &impl HomeLeaseHost,

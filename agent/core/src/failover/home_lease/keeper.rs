@@ -315,7 +315,7 @@ async fn serve_term(
     let stored = host.voter(|voter| voter.stored().clone())?;
     let next = match (successor, retires) {
         (Some(_), _) => successor,
-        (None, true) => polled.candidates().into_iter().find(|node| *node != me),
+        (None, true) => polled.successor_of(me),
         (None, false) if stored.is_pinned || !lease.has_majority => None,
         (None, false) => successor_in_own_site(host, &polled).await,
     };

@@ -17,6 +17,7 @@ mod voter;
 pub use change::{Release, catch_up_for_release, close_own_term};
 pub use electorate::{Electorate, SiteId, survives_any_site};
 pub use floor::{Commits, Floor, keep_floors};
+pub use hand_over::await_successor_backlog;
 pub use host::{
     HomeLeaseHost, HomeLeaseView, HomeRequest, HomeResponse, Obstacle, Phase, Positions, Readiness,
     Renewal, Reply, ServerLease, Succession, TermStart,

@@ -18,9 +18,20 @@ use tokio::time::timeout;
 /// How long a move may take beyond `network.drain_s`.
 const MOVE_MAX: Duration = Duration::from_secs(15);
 
+/// How long a drain is put off while a successor applies its backlog. After that, applications wait for the rest.
+const BACKLOG_MAX: Duration = Duration::from_secs(60);
+
 /// What `--force` risks.
 const RISK: &str = "The former home may still take writes, or have commits that no other node has. When it is back, each of them that \
     conflicts with a later one is withdrawn as a whole, and becomes an incident";
+
+/// Returns when the successors of this node's leases have applied their backlogs, or can't.
+pub async fn await_backlogs(node: &FailoverContext) {
+    let mut held = LeaseHost::all(node);
+    held.retain(|it| it.state.view().0.home == Some(node.id()));
+    let waits = held.iter().map(home_lease::await_successor_backlog);
+    let _ = timeout(BACKLOG_MAX, join_all(waits)).await;
+}
 
 /// Returns when this node, which retires, has handed its leases over, or can't.
 pub async fn await_successors(node: &FailoverContext) {
