@@ -69,11 +69,14 @@ pub async fn run(node: Arc<SchemaContext>) {
     }
 }
 
-/// Ends when the stage of this node has changed. `joins` is set from the beginning of a join until its end is handled.
+/// Ends when the stage or the ordinal of this node has changed. `joins` is set from the beginning of a join until its end is handled.
 async fn serve_stage(node: &Arc<SchemaContext>, joins: &mut bool) -> anyhow::Result<()> {
     let mut stage = node.cluster.stage.subscribe();
     let replicated = replicates_schema(*stage.borrow_and_update());
     let ordinal = node.cluster.lifecycle().ordinal;
+    if replicated {
+        pgaa_base::failpoint::reached("ordinal_read").await;
+    }
     node.postgres
         .ddl
         .replicate_schema(replicated, ordinal)

@@ -62,7 +62,7 @@ pub struct ClusterState {
     pub record_changed: Notify,
     /// The newest version of our own record.
     pub published: watch::Sender<u64>,
-    /// This node's stage.
+    /// This node's stage. It is sent again when the node gets its ordinal.
     pub stage: watch::Sender<Stage>,
 }
 
@@ -109,12 +109,10 @@ impl ClusterState {
         }
         if lifecycle != known.lifecycle {
             self.store.set_lifecycle(&lifecycle)?;
-            known.lifecycle = lifecycle.clone();
-            self.stage.send_if_modified(|stage| {
-                let changed = *stage != lifecycle.stage;
-                *stage = lifecycle.stage;
-                changed
-            });
+            let before = std::mem::replace(&mut known.lifecycle, lifecycle.clone());
+            if (before.stage, before.ordinal) != (lifecycle.stage, lifecycle.ordinal) {
+                self.stage.send_replace(lifecycle.stage);
+            }
         }
         drop(known);
         self.changed.notify_one();

@@ -70,6 +70,33 @@ fn an_extension_that_resets_the_search_path_joins_and_resynchronises() -> Result
     })
 }
 
+/// A founder with data is ready before it takes its ordinal, so a slow task can still store that it has none.
+#[test]
+fn a_founder_with_data_keeps_its_ordinal() -> Result<()> {
+    play_unstarted(1, |cluster| {
+        let [a] = cluster.each()?;
+        cluster.provision(&[a])?;
+        a.start_postgres()?;
+        cluster.eventually(seconds(30), "a has a database", |_| {
+            a.sql_in("postgres", "create database shop").map(drop)
+        })?;
+        a.sql("create table note (id int primary key); insert into note values (1)")?;
+        a.hold("ordinal_read")?;
+        a.start_agent()?;
+        cluster.eventually(ASSEMBLY_MAX, "a has taken its ordinal", |_| {
+            ensure!(a.is_held("ordinal_read") && a.agent_log().contains("take ordinal 1"));
+            ensure!(a.status()?.node.gate_open);
+            Ok(())
+        })?;
+        a.let_go("ordinal_read")?;
+        cluster.await_assembly(ASSEMBLY_MAX)?;
+        a.sql("alter table note add text text")?;
+        let ordinal = a.sql("select ordinal from pgaa.local")?;
+        ensure!(ordinal == "1", "the server has the ordinal {ordinal:?}");
+        Ok(())
+    })
+}
+
 /// A founder with data is ready before it has put its tables into the replication set and taken its ordinal.
 #[test]
 fn nobody_copies_a_founder_that_has_yet_to_prepare_its_data() -> Result<()> {
