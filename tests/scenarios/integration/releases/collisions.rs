@@ -11,6 +11,7 @@ use std::thread::sleep;
 
 const SCHEMA: &str = "
     create table booking (id int primary key, seat int unique); insert into booking select i, i from generate_series(1, 30) as i;
+    insert into booking (id) select generate_series(100, 105);
     create table tally (id int primary key, n int not null); comment on column tally.n is '@merge(add)'; insert into tally values (1, 0);
     create table audit (id bigserial primary key);
     create function book() returns void language plpgsql as 'declare who int := 1 + random() * 29; begin
@@ -31,8 +32,15 @@ fn a_mesh_upgrades_under_a_colliding_load() -> Result<()> {
         for (node, load) in all.into_iter().zip(&mut loads) {
             load.repeat(node, ("collide", "select book();"), Rate::PerSecond(3))?;
         }
-        for node in all {
+        for (index, node) in all.into_iter().enumerate() {
             cluster.net.isolate(node.name())?;
+            // The load is random, and may not collide in so short a time.
+            for (writer, id) in [(node, 100 + index), (all[(index + 1) % 3], 103 + index)] {
+                let seat = 100 + index;
+                writer.application_sql(&format!(
+                    "update booking set seat = {seat} where id = {id}"
+                ))?;
+            }
             sleep(seconds(3));
             cluster.net.heal()?;
             upgrade(node)?;
