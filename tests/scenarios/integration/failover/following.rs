@@ -1,8 +1,7 @@
 //! The printed load balancer, which nobody touches while the mesh changes.
 
-use super::{
-    Way, Writers, assemble, configure, each_has_all, home, moved, others, restart, while_all_write,
-};
+use super::writers::{WRITERS, Way, Writers};
+use super::{assemble, configure, each_has_all, home, moved, others, restart, while_all_write};
 use crate::{RECOVERY_MAX, seconds};
 use anyhow::{Result, ensure};
 use pgaa_core::time::Mono;
@@ -157,7 +156,7 @@ fn the_balancer_survives_the_replacement_of_every_node() -> Result<()> {
         }
         writers.none_failed(Mono(0))?;
         ensure!(
-            writers.errors(Way::Balanced, Mono(0)).len() <= 3 * super::WRITERS,
+            writers.errors(Way::Balanced, Mono(0)).len() <= 3 * WRITERS,
             "connections to HAProxy were lost"
         );
 
