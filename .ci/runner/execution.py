@@ -104,6 +104,8 @@ def run(frozen: Frozen, tests: list[Test]) -> tuple[int, list[Test]]:
             if event["event"] == "ok":
                 with (frozen.path / "passed").open("a") as passed:
                     print(*test, file=passed)
-            elif test.is_scenario():
+                continue
+            history.record_reason(test, event.get("stdout", ""))
+            if test.is_scenario():
                 failed.append(test)
     return nextest.returncode, failed

@@ -2,6 +2,7 @@
 
 import datetime
 import os
+import re
 from typing import NamedTuple
 
 from .places import NOTES
@@ -9,6 +10,7 @@ from .selection import Test
 
 HISTORY = NOTES / "history"
 RECENT = NOTES / "recent"
+REASONS = NOTES / "reasons"
 
 
 class Outcome(NamedTuple):
@@ -35,6 +37,18 @@ def record(test: Test, commit: str, result: str, seconds: float, processor_secon
             print(*outcome, file=file)
 
 
+def record_reason(test: Test, output: str) -> None:
+    """Keeps the error of a failed test. In the test's own output it follows hundreds of lines of logs."""
+    errors = re.findall(r"^(?:Error: |thread .* panicked at ).*(?:\n(?!Stack backtrace|stack backtrace|test ).*){0,8}", output, re.M)
+    with REASONS.open("a") as file:
+        print(f"{test.name} ({server()})\n{errors[-1].strip()[:2000] if errors else 'It printed no error.'}\n", file=file)
+
+
+def clear() -> None:
+    for path in RECENT, REASONS:
+        path.unlink(missing_ok=True)
+
+
 def read(recent: bool = False) -> list[Outcome]:
     path = RECENT if recent else HISTORY
     return [Outcome(*line.split()) for line in path.read_text().splitlines()] if path.exists() else []
@@ -59,3 +73,5 @@ def print_durations() -> None:
         print(f"{it.seconds:>7} {it.processor_seconds:>8} s  {mark}{it.name} ({it.server})")
     failed = sum(it.result != "ok" for it in outcomes)
     print(f"{len(outcomes) - failed} scenarios passed, {failed} failed")
+    if REASONS.exists():
+        print(f"== why tests failed\n{REASONS.read_text()}", end="")
