@@ -2,7 +2,7 @@
 
 use super::Inputs;
 use crate::cluster::record::EdgeState;
-use crate::observed::PostgresFacts;
+use crate::observed::{PostgresFacts, Route};
 use crate::timer::LongTimer;
 
 /// How long a relay may fail to advance before the gap counts as lost.
@@ -17,10 +17,13 @@ pub(super) fn gap_state(
     let (_, since) = inputs.memory.gaps.get(subscription)?;
     let has_peer = postgres.subscriptions.values().any(|it| !it.order.has_gap);
     // A position stands still while one long transaction is applied, or waits for a lock.
-    let is_applying = postgres
-        .subscriptions
-        .get(subscription)
-        .is_some_and(|it| it.order.is_in_transaction);
+    let is_applying = |name: &str| {
+        let order = postgres.subscriptions.get(name).map(|it| &it.order);
+        order.is_some_and(|it| it.is_in_transaction && it.awaited.is_none())
+    };
+    // The peer's worker applies what is relayed.
+    let is_applying = is_applying(subscription)
+        || matches!(&postgres.subscriptions.get(subscription)?.order.route, Route::Relayed(peer) if is_applying(peer));
     let state = if has_peer && (is_applying || inputs.now.since(*since) < RELAY_MAX.get()) {
         EdgeState::Down
     } else {

@@ -6,13 +6,13 @@ use crate::cluster::lifecycle::Stage;
 use crate::cluster::reachability::Reach;
 use crate::cluster::record::{EdgeState, NodeRecord};
 use crate::cluster::state::NodeState;
-use crate::ids::{KeyPrint, subscription_name};
-use crate::observed::{Fact, HeartbeatFacts};
+use crate::ids::{KeyPrint, Lsn, subscription_name};
+use crate::observed::{AwaitedPosition, Fact, HeartbeatFacts, Route};
 use crate::plan::Plan;
 use crate::plan::action::Action;
 use crate::plan::check::{PlanViolation, check_plan};
 use crate::reconcile::publish::{Publication, PublishedFacts, Publisher, next_publication};
-use crate::time::{Now, Wall};
+use crate::time::{Mono, Now, Wall};
 
 impl World {
     /// The name of this node's slot for `subscriber`.
@@ -67,6 +67,25 @@ fn a_heartbeat_of_a_series_that_nobody_told_of_vouches_for_nothing() {
     assert_eq!(state(&world), EdgeState::Replicating);
     world.record_mut(2).slots_for.remove(&node(1));
     assert_eq!(state(&world), EdgeState::NeedsResync);
+}
+
+#[test]
+fn a_gap_is_not_lost_while_the_relay_applies_a_transaction() {
+    let mut world = World::converged();
+    let name = |n| subscription_name((node(1), epoch(1)), (node(n), epoch(n)));
+    let state = |world: &World| world.with_inputs(crate::plan::edge_reports)[&node(2)].state;
+    world.memory.gaps.insert(name(2), (Lsn(0), Mono(0)));
+    let author = &mut world.subscription_mut(2).order;
+    (author.has_gap, author.route) = (true, Route::Relayed(name(3)));
+    assert_eq!(state(&world), EdgeState::NeedsResync, "the relay is idle");
+    world.subscription_mut(3).order.is_in_transaction = true;
+    assert_eq!(state(&world), EdgeState::Down);
+    world.subscription_mut(3).order.awaited = Some(AwaitedPosition {
+        author: pglogical_name(2),
+        position: Lsn(1),
+        time: crate::plan::RELAY_MAX.get(),
+    });
+    assert_eq!(state(&world), EdgeState::NeedsResync, "it lacks the gap");
 }
 
 /// The next record of this node after `previous`, written at the same time.
