@@ -174,7 +174,8 @@ impl Confirmations {
                 *awaited = AwaitedConfirmation {
                     position: progress.wal,
                     since: now,
-                    counts: in_time,
+                    // If no observation has found it overdue, it is this observation that is late.
+                    counts: in_time || awaited.counts,
                 };
             } else if !in_time {
                 awaited.counts = false;
@@ -470,6 +471,14 @@ mod tests {
             .collect();
         assert_eq!(counts.first(), Some(&2));
         assert_eq!(counts.last(), Some(&1));
+    }
+
+    #[test]
+    fn a_pause_of_the_observer_costs_no_copy() {
+        let mut server = Server::new();
+        server.second(100, [Some(100), Some(100)]);
+        server.now_s += 2 * WAIT.as_secs();
+        assert_eq!(server.second(900, [Some(800), Some(99)]), 1);
     }
 
     #[test]
