@@ -31,9 +31,17 @@ pub fn start_haproxy(example: &str, host: &Node, members: &[&Node]) -> Result<Da
     // It drops its privileges by itself.
     let mut command = clean("ip");
     command
-        .args(["netns", "exec", host.namespace(), "haproxy", "-db", "-f"])
+        .args(["netns", "exec", host.namespace(), "setsid"])
+        .args(["haproxy", "-db", "-f"])
         .arg(&file);
-    Daemon::spawn("haproxy", &mut command, &host.file("haproxy.log"))
+    Daemon::spawn("haproxy", &mut command, &host.file("haproxy.log"))?.with_share_of_a_service()
+}
+
+/// Starts another program of the load balancer in the host's directory `pgbouncer`.
+pub fn start_service(name: &str, words: &[&str], host: &Node) -> Result<Daemon> {
+    let mut command = as_server_in(host.namespace(), "setsid");
+    command.current_dir(host.file("pgbouncer")).args(words);
+    Daemon::spawn(name, &mut command, &host.file(&format!("{name}.log")))?.with_share_of_a_service()
 }
 
 /// One file of user-data.
@@ -73,22 +81,17 @@ pub fn start_printed(user_data: &str, host: &Node) -> Result<[Daemon; 3]> {
         + &fs::read_to_string("/etc/ssl/certs/ssl-cert-snakeoil.pem")?;
     server_file(&directory.join("pooler.pem"), &snakeoil, 0o600)?;
     server_file(&directory.join("userlist.txt"), "", 0o600)?;
-    let start = |name: &str, program: &str, arguments: &[&str]| {
-        let mut command = as_server_in(host.namespace(), program);
-        command.current_dir(&directory).args(arguments);
-        Daemon::spawn(name, &mut command, &host.file(&format!("{name}.log")))
-    };
     Ok([
         start_haproxy(
             &relocated("haproxy.cfg")?.replace("mode 660", "mode 666"),
             host,
             &[],
         )?,
-        start("pgbouncer", "pgbouncer", &["pgbouncer.ini"])?,
-        start(
+        start_service("pgbouncer", &["pgbouncer", "pgbouncer.ini"], host)?,
+        start_service(
             "follower",
-            "/usr/bin/python3",
-            &["-u", "follow.py", "pgaa.json"],
+            &["/usr/bin/python3", "-u", "follow.py", "pgaa.json"],
+            host,
         )?,
     ])
 }

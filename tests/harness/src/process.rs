@@ -5,7 +5,7 @@
 
 use anyhow::{Context, Result, bail};
 use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::unistd::{Pid, getsid};
 use pgaa_base::clock::Clocks;
 use std::fs;
 use std::process::{Child, Command, Stdio};
@@ -58,6 +58,20 @@ impl Daemon {
             child,
             name: name.to_owned(),
         })
+    }
+
+    /// Gives it the processor share of nine backends. Its command must run `setsid`.
+    ///
+    /// The scheduler shares the processors among sessions here, and each backend has its own. In production the agent weighs
+    /// as much as all backends together (`CPUWeight` in its unit), and a load balancer has a machine of its own.
+    pub fn with_share_of_a_service(mut self) -> Result<Daemon> {
+        let pid = Pid::from_raw(i32::try_from(self.pid())?);
+        while getsid(Some(pid)) != Ok(pid) && self.is_running()? {
+            sleep(LOOK_EVERY);
+        }
+        // It may have ended, and not every kernel groups by session.
+        let _ = fs::write(format!("/proc/{pid}/autogroup"), "-10");
+        Ok(self)
     }
 
     /// Its process id.

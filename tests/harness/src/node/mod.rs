@@ -368,7 +368,7 @@ impl Node {
     fn start_daemon(&self, command: &str) -> Result<()> {
         let log = self.directory.join("agent.log");
         let agent = Daemon::spawn("pgaa-agent", &mut self.agent_command(&[command]), &log)?;
-        *lock(&self.agent) = Some(agent);
+        *lock(&self.agent) = Some(agent.with_share_of_a_service()?);
         Ok(())
     }
 
