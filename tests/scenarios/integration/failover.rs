@@ -12,7 +12,7 @@ use pgaa_core::status::EnforcedFor;
 use pgaa_core::time::Mono;
 use pgaa_harness::balancer;
 use pgaa_harness::cluster::Cluster;
-use pgaa_harness::command::{as_server_in, run, server_directory, server_file};
+use pgaa_harness::command::{run, server_directory, server_file};
 use pgaa_harness::node::{APPLICATION, DATABASE, Node};
 use pgaa_harness::process::Daemon;
 use pgaa_harness::scenario::play_unstarted;
@@ -68,6 +68,21 @@ fn the_one_writer_serves_until_its_successor_has_applied_a_backlog() -> Result<(
             "do 'begin for id in 1..140 loop insert into public.slow values (id); commit; end loop; end'",
         )?;
         restart_within(RECOVERY_MAX, cluster, members, &writers)?;
+        each_has_all(cluster, members, &writers.stop()?)
+    })
+}
+
+/// A login takes longer than the successor waits for one answer of the home's server.
+#[test]
+fn a_home_whose_logins_are_slow_hands_over() -> Result<()> {
+    while_all_write(|cluster, (members, _), writers| {
+        let old = home(members)?;
+        let new = others(members, old)[0];
+        old.sql("alter system set pre_auth_delay = 2")?;
+        old.sql("select pg_reload_conf()")?;
+        new.order(&["home", "move", new.name()])?;
+        moved(cluster, members, &writers)?;
+        ensure!(home(members)?.name() == new.name());
         each_has_all(cluster, members, &writers.stop()?)
     })
 }
@@ -248,9 +263,7 @@ fn pgbouncer(cluster: &Cluster, host: &Node, members: &[&Node]) -> Result<Daemon
         .replace("/var/run/postgresql", &at(""))
         .replace("/var/log/postgresql/pgbouncer.log", &at("log"));
     server_file(Path::new(&at("pgbouncer.ini")), &text, 0o644)?;
-    let mut command = as_server_in(&cluster.net.namespace(host.name()), "pgbouncer");
-    command.arg(at("pgbouncer.ini"));
-    Daemon::spawn("pgbouncer", &mut command, Path::new(&at("output")))
+    balancer::start_service("pgbouncer", &["pgbouncer", "pgbouncer.ini"], host)
 }
 
 /// PostgreSQL on the home is killed, and comes back as systemd starts it.
@@ -320,6 +333,8 @@ fn restart_within(
     writers: &Writers,
 ) -> Result<()> {
     let (old, since) = (home(members)?, writers.clocks.mono());
+    let left = others(members, old);
+    let before = takeovers(&left)?;
     std::thread::scope(|scope| {
         let command = scope.spawn(|| old.ask_within(90, &["node", "restart"]));
         let wanted = restart_wanted(old);
@@ -327,15 +342,13 @@ fn restart_within(
             ensure!(wanted.exists(), "not yet");
             Ok(())
         })?;
-        ensure!(
-            home(&others(members, old))?.name() != old.name(),
-            "the home has not moved before"
-        );
+        let after = takeovers(&left)?;
         old.stop_postgres()?;
         old.start_postgres()?;
         fs::remove_file(&wanted)?;
         let said = command.join().ok().context("the command panicked")??;
         ensure!(said.status.success(), "{said:?}");
+        ensure!(after > before, "the home has not moved before");
         Ok(())
     })?;
     let after = writers.clocks.mono();
@@ -347,6 +360,15 @@ fn restart_within(
     })?;
     writers.tell("PostgreSQL on the home was restarted", since)?;
     writers.none_failed(since)
+}
+
+/// How often these nodes have become the home. An event is recorded at once, whereas `status` waits for the next observation.
+fn takeovers(nodes: &[&Node]) -> Result<usize> {
+    let count = |node: &&Node| {
+        let events = node.order(&["events", "-o", "json"])?;
+        Ok(events.matches("\"home_taken\"").count())
+    };
+    nodes.iter().map(count).sum()
 }
 
 /// The home leaves the mesh.

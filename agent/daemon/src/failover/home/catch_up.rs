@@ -15,6 +15,7 @@ use pgaa_core::time::Mono;
 use pgaa_postgres::HomeConnection;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 /// The pause between two rounds.
@@ -25,12 +26,11 @@ const WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// Catches up with the member again and again, until the task is dropped.
 pub async fn follow(node: Arc<FailoverContext>, member: NodeId) {
-    let (homes, mut connection) = (&node.failover.homes, None);
+    let (homes, mut link) = (&node.failover.homes, Link::default());
     loop {
         let begun = homes.now();
-        match with_server(&node, member, connection.take()).await {
-            Ok(kept) => {
-                connection = Some(kept);
+        match with_server(&node, member, &mut link).await {
+            Ok(()) => {
                 homes.note_caught_up(member, |it| it.with_server = Some(begun));
                 record_incidents(&node, member, begun).await;
             }
@@ -48,6 +48,32 @@ pub async fn follow(node: Arc<FailoverContext>, member: NodeId) {
     }
 }
 
+/// The connection to a member's server, between two rounds.
+#[derive(Default)]
+struct Link {
+    kept: Option<HomeConnection>,
+    /// A login goes on when its round has timed out. If each round began anew, a slow server would never be reached.
+    login: JoinSet<anyhow::Result<HomeConnection>>,
+}
+
+impl Link {
+    async fn take(
+        &mut self,
+        node: &FailoverContext,
+        member: NodeId,
+    ) -> anyhow::Result<HomeConnection> {
+        if let Some(connection) = self.kept.take() {
+            return Ok(connection);
+        }
+        if self.login.is_empty() {
+            let server = providers::member_server(node, member)?;
+            self.login
+                .spawn(async move { Ok(HomeConnection::open(&server).await?) });
+        }
+        self.login.join_next().await.context("no login runs")??
+    }
+}
+
 /// The member's name in pglogical.
 fn provider_name(node: &FailoverContext, member: NodeId) -> anyhow::Result<String> {
     let epoch = node.cluster.with_roster(|it| it.epoch(member)).flatten();
@@ -62,8 +88,8 @@ fn provider_name(node: &FailoverContext, member: NodeId) -> anyhow::Result<Strin
 async fn with_server(
     node: &FailoverContext,
     member: NodeId,
-    kept: Option<HomeConnection>,
-) -> anyhow::Result<HomeConnection> {
+    link: &mut Link,
+) -> anyhow::Result<()> {
     let (homes, pace) = (&node.failover.homes, home_pace(node));
     let answer_max = || match homes.peers.lock().get(&member) {
         Some(peer) if peer.is_heard(&pace, homes.now()) => pace.answer_age_max + pace.silent_max,
@@ -87,10 +113,7 @@ async fn with_server(
     };
     ensure_sending()?;
     let read = async {
-        let mut connection = match kept {
-            Some(connection) => connection,
-            None => HomeConnection::open(&providers::member_server(node, member)?).await?,
-        };
+        let mut connection = link.take(node, member).await?;
         let position = connection.flush_position().await?;
         anyhow::Ok((connection, position))
     };
@@ -105,7 +128,8 @@ async fn with_server(
             .await?
             .context("this node doesn't subscribe to it")?
         {
-            return Ok(connection);
+            link.kept = Some(connection);
+            return Ok(());
         }
         ensure_sending()?;
         timeout(answer_max(), connection.flush_position()).await??;
