@@ -1,9 +1,11 @@
 //! Autovacuum and the planner know of all rows, however they have arrived.
 
 use super::{join, play_with};
+use crate::seconds;
 use crate::verify::verify;
 use anyhow::Result;
 use pgaa_harness::answers::{await_admin_answer, await_answer};
+use pgaa_harness::session::Session;
 
 const COUNTS: &str =
     "select n_tup_ins, n_tup_upd, n_tup_del from pg_stat_user_tables where relname = 'job_0'";
@@ -33,6 +35,24 @@ fn streams_repairs_and_joins_are_counted_and_analyze_reaches_all_nodes() -> Resu
         await_answer(cluster, &[c], COUNTS, "17|0|0")?;
         await_answer(cluster, &[c], analyzed, "folded job job_0")?;
         await_admin_answer(cluster, &[c], own, "t")
+    })
+}
+
+#[test]
+fn analyze_does_not_overtake_an_index_that_is_queued() -> Result<()> {
+    let schema = "create table busy (id int primary key, n int); create table job (id int primary key, state text)";
+    play_with(schema, |cluster, all @ [a, b]| {
+        let writer = Session::open(b)?;
+        writer.query("begin; insert into busy values (1, 1)")?;
+        a.application_sql("create index concurrently on busy (n)")?;
+        a.application_sql("create index concurrently folded on job (lower(state))")?;
+        a.application_sql("insert into job values (1, 'New'); analyze job")?;
+        await_answer(cluster, &[b], "select id from job", "1")?;
+        // The agent looks at its queue every 4 s.
+        std::thread::sleep(seconds(9));
+        writer.query("commit")?;
+        let analyzed = "select count(*) from pg_stats where tablename = 'folded'";
+        await_answer(cluster, &all, analyzed, "1")
     })
 }
 
