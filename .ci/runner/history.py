@@ -11,6 +11,8 @@ from .selection import Test
 HISTORY = NOTES / "history"
 RECENT = NOTES / "recent"
 REASONS = NOTES / "reasons"
+# A test's error or panic, without the backtrace.
+ERROR = re.compile(r"^(?:Error: |thread .* panicked at ).*(?:\n(?![Ss]tack backtrace|test ).*){0,8}", re.MULTILINE)
 
 
 class Outcome(NamedTuple):
@@ -39,9 +41,9 @@ def record(test: Test, commit: str, result: str, seconds: float, processor_secon
 
 def record_reason(test: Test, output: str) -> None:
     """Keeps the error of a failed test. In the test's own output it follows hundreds of lines of logs."""
-    errors = re.findall(r"^(?:Error: |thread .* panicked at ).*(?:\n(?!Stack backtrace|stack backtrace|test ).*){0,8}", output, re.M)
+    errors = ERROR.findall(output) or ["It printed no error."]
     with REASONS.open("a") as file:
-        print(f"{test.name} ({server()})\n{errors[-1].strip()[:2000] if errors else 'It printed no error.'}\n", file=file)
+        print(f"{test.name} ({server()})\n{errors[-1].strip()[:2000]}\n", file=file)
 
 
 def clear() -> None:
