@@ -2,7 +2,7 @@
 
 use super::Inputs;
 use crate::cluster::record::EdgeState;
-use crate::observed::{PostgresFacts, Route};
+use crate::observed::{OrderFacts, PostgresFacts, Route};
 use crate::timer::LongTimer;
 
 /// How long a relay may fail to advance before the gap counts as lost.
@@ -16,15 +16,8 @@ pub(super) fn gap_state(
 ) -> Option<(EdgeState, &'static str)> {
     let (_, since) = inputs.memory.gaps.get(subscription)?;
     let has_peer = postgres.subscriptions.values().any(|it| !it.order.has_gap);
-    // A position stands still while one long transaction is applied, or waits for a lock.
-    let is_applying = |name: &str| {
-        let order = postgres.subscriptions.get(name).map(|it| &it.order);
-        order.is_some_and(|it| it.is_in_transaction && it.awaited.is_none())
-    };
-    // The peer's worker applies what is relayed.
-    let is_applying = is_applying(subscription)
-        || matches!(&postgres.subscriptions.get(subscription)?.order.route, Route::Relayed(peer) if is_applying(peer));
-    let state = if has_peer && (is_applying || inputs.now.since(*since) < RELAY_MAX.get()) {
+    let is_advancing = inputs.now.since(*since) < RELAY_MAX.get();
+    let state = if has_peer && (is_advancing || is_being_applied(postgres, subscription)) {
         EdgeState::Down
     } else {
         EdgeState::NeedsResync
@@ -33,4 +26,15 @@ pub(super) fn gap_state(
         state,
         "another reader has consumed changes from this node's slot",
     ))
+}
+
+/// Is the subscription's worker, or that of the peer which relays it, applying a transaction? The position stands still during a long
+/// one. A worker that waits for another node's position doesn't count, because that position may be in the gap.
+fn is_being_applied(postgres: &PostgresFacts, subscription: &str) -> bool {
+    let order_of = |name: &str| postgres.subscriptions.get(name).map(|it| &it.order);
+    let is_applying = |it: &OrderFacts| it.is_in_transaction && it.awaited.is_none();
+    order_of(subscription).is_some_and(|own| {
+        is_applying(own)
+            || matches!(&own.route, Route::Relayed(peer) if order_of(peer).is_some_and(is_applying))
+    })
 }
