@@ -19,6 +19,7 @@ macro_rules! files {
 
 /// The files, in the order of installation: a function in the language SQL follows those that it calls.
 const FILES: &[Sql] = files![
+    "capture/name_of",
     "heartbeat/stamp_arrival",
     "order/streams",
     "order/positions",

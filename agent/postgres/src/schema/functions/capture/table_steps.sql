@@ -8,9 +8,6 @@
 --   edits, path       a column that contains a changed type: see nested_types.sql
 --   adds              a column, with its `value` or the `default` that computes it. `varies`: each node may get another one
 
-CREATE OR REPLACE FUNCTION pgaa.name_of(relation oid) RETURNS text LANGUAGE sql STABLE
-    RETURN (pg_catalog.pg_identify_object('pg_catalog.pg_class'::regclass, relation, 0)).identity;
-
 -- Appends a JSON array to one that the transaction remembers.
 CREATE OR REPLACE FUNCTION pgaa.remember_more(name text, more jsonb) RETURNS void LANGUAGE plpgsql STRICT AS $function$
 BEGIN
