@@ -15,7 +15,7 @@ pub struct Listing {
     /// The spans that can be restored without naming a mesh.
     #[serde(flatten)]
     pub restorable: Restorable,
-    /// The oldest first. An agent of 0.2.0 sends none.
+    /// The oldest first.
     #[serde(default)]
     pub meshes: Vec<ListedMesh>,
 }

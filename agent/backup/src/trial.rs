@@ -6,7 +6,7 @@ use pgaa_base::config::Repository;
 use std::time::Duration;
 use uuid::Uuid;
 
-/// Each request has this long, so a silent repository fails soon and a slow one passes. A member before 0.5.0 waits 30 s for the answer.
+/// Each request has this long, so a silent repository fails soon and a slow one passes.
 const SILENCE_MAX: Duration = Duration::from_secs(22);
 
 async fn await_step<T>(request: impl Future<Output = T>) -> anyhow::Result<T> {

@@ -129,7 +129,7 @@ async fn start_agent(
     systemd: &Systemd,
 ) -> anyhow::Result<Agent> {
     let clocks = Clocks::start();
-    upgrade::refuse_downgrade(&config.loaded().settings).await?;
+    upgrade::refuse_other_versions(&config.loaded().settings, clocks).await?;
     let node = Arc::new(DaemonContext::open(config, clocks, &process.homes)?);
     let start = format!(
         "agent {} of node {} ({}) started, generation {}",

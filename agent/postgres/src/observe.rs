@@ -409,7 +409,6 @@ impl Observer {
             facts.tables.clone_from(&structure.tables);
             facts.catalog = structure.catalog;
             facts.schema_changes = structure.schema_changes;
-            facts.awaits_upgrade = structure.awaits_upgrade;
             facts.new_owners = structure.new_owners;
             let triggers = &structure.replica_triggers;
             facts.replica_triggers.clone_from(triggers);

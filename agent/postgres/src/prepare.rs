@@ -6,7 +6,7 @@
 use super::client::error::SqlError;
 use super::client::purpose::Purpose;
 use super::client::session::{Session, column, scalar, sql};
-use super::{OWN_SET, schema};
+use super::{OWN_SET, module, schema};
 use crate::client::pool::Pool;
 use crate::ddl::Ddl;
 use pgaa_core::ids::{DataEpoch, NodeId};
@@ -36,7 +36,7 @@ impl Setup {
     /// A database that another node has claimed is refused: it came with an image or a copied
     /// disk, and two nodes must not share an identity.
     pub async fn prepare(&self, node: NodeId) -> Result<DatabaseIdentity, SqlError> {
-        self.refuse_newer_format().await?;
+        self.refuse_other_versions().await?;
         self.prepare_cluster().await?;
         let session = self.pool.take(Purpose::Long).await?;
         session
@@ -104,26 +104,27 @@ impl Setup {
 }
 
 impl Setup {
-    /// Fails if the server answers, and a newer agent has migrated the database.
-    pub async fn refuse_newer_format(&self) -> Result<(), SqlError> {
-        match self.pool.open(Purpose::Observe).await {
-            Err(error @ SqlError::AgentTooOld { .. }) => Err(error),
+    /// Fails if the server answers, and a newer agent has migrated the database or its module is too old.
+    pub async fn refuse_other_versions(&self) -> Result<(), SqlError> {
+        let checked =
+            async { module::runs_previous(&self.pool.open(Purpose::Observe).await?).await };
+        match checked.await {
+            Err(error @ (SqlError::AgentTooOld { .. } | SqlError::ModuleTooOld { .. })) => {
+                Err(error)
+            }
             Ok(_) | Err(_) => Ok(()),
         }
     }
 
-    /// Begins to replicate our own tables, which all members have now. Returns the tables without a primary key
-    /// whose earlier rows are on this node alone.
-    pub async fn finish_upgrade(&self) -> Result<Vec<String>, SqlError> {
-        let session = self.pool.take(Purpose::Change).await?;
-        session.begin().await?;
-        let sql = sql!(shared "upgrade_finish");
-        let row = session.row(&sql, &[&self.pool.excluded_schemas]).await?;
-        session
-            .rows(&sql!(shared "own_tables_into_set"), &[&OWN_SET])
-            .await?;
-        session.commit().await?;
-        self.pool.note_change();
-        scalar(sql.name, &row)
+    /// The members whose servers last reported a module that is older than the previous release's.
+    pub async fn outdated_servers(&self) -> Result<Vec<NodeId>, SqlError> {
+        let (session, sql) = (
+            self.pool.open(Purpose::Observe).await?,
+            sql!("outdated_servers"),
+        );
+        let rows = session.rows(&sql, &[&module::PREVIOUS_VERSION]).await?;
+        rows.iter()
+            .map(|row| scalar(sql.name, row).map(NodeId))
+            .collect()
     }
 }

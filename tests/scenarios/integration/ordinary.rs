@@ -242,7 +242,7 @@ fn refuses_all(node: &Node, attempts: &[&str], because: &str) -> Result<()> {
 }
 
 /// A member that has published no module. The trigger keeps the agent from correcting the list of members.
-const OUTDATED_MEMBER: &str = "
+const MEMBER_WITHOUT_MODULE: &str = "
     insert into pgaa.server select gen_random_uuid(), 'old', 99, '{}';
     create function public.listed() returns trigger language plpgsql as
         'begin new.members := array(select node from pgaa.server); return new; end';
@@ -284,7 +284,7 @@ fn what_other_nodes_would_run_as_superuser_is_refused() -> Result<()> {
         {
             a.application_sql(&format!("begin; {statement}; rollback"))?;
         }
-        a.sql_here(OUTDATED_MEMBER)?;
+        a.sql_here(MEMBER_WITHOUT_MODULE)?;
         refuses_all(a, USES, "needs the current server module on old")?;
         a.refuses(
             "alter table public.goods add unique (name) deferrable",

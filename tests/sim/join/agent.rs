@@ -8,7 +8,6 @@ use pgaa_core::cluster::reachability::Reach;
 use pgaa_core::cluster::record::{Catalog, Endpoints};
 use pgaa_core::cluster::roster::Roster;
 use pgaa_core::cluster::state::NodeState;
-use pgaa_core::cluster::versions::{QUORUM_FORMAT, SHARED_FORMAT};
 use pgaa_core::ids::{KeyPrint, Name, NodeId};
 use pgaa_core::join::{Forward, Lease};
 use pgaa_core::observed::{Fact, Link, Observed};
@@ -329,11 +328,7 @@ impl World {
             site: String::new(),
             generation: self.nodes[node].agent.generation,
             agent_version: String::new(),
-            schema: if self.nodes[node].is_old {
-                SHARED_FORMAT
-            } else {
-                QUORUM_FORMAT
-            },
+            schema: 1,
         };
         let seen = PublishedFacts {
             now: Now {

@@ -155,7 +155,7 @@ impl World {
                 self.named((joiner, me), subscription);
                 self.drop_slot(me, joiner);
                 let mut position = self.nodes[me].server.create_slot(joiner);
-                if let Some(subscription) = original.clone().filter(|_| !self.nodes[me].is_old)
+                if let Some(subscription) = original.clone()
                     && let StepAnswer::Position(Lsn(copied)) =
                         self.carry_out((me, joiner), &MemberStep::FindSlot { subscription })?
                     && let Some(slot) = self.nodes[me].server.slots.get_mut(&joiner)
@@ -183,15 +183,6 @@ impl World {
                 self.withdraw(me, joiner)
             }
             MemberStep::Withdraw => self.withdraw(me, joiner),
-            MemberStep::AllowSchema
-            | MemberStep::FreezeSchema
-            | MemberStep::DumpStructure { .. }
-                if self.nodes[me].is_old =>
-            {
-                Err(CallError::Refused(
-                    "this release has no such step".to_owned(),
-                ))
-            }
             MemberStep::AllowSchema => Ok(self.allow_schema(me)),
             MemberStep::FreezeSchema => self.freeze_schema(me),
             MemberStep::DumpStructure { .. } => Ok(StepAnswer::Dump(Vec::new())),
@@ -288,10 +279,7 @@ impl World {
         let roster = agent.roster.as_ref();
         let record = roster.and_then(|roster| roster.records.get(&id));
         let ready = record.is_some_and(relied_on);
-        let thawed = agent
-            .lease
-            .thawed(ready, now)
-            .filter(|_| !self.nodes[me].is_old);
+        let thawed = agent.lease.thawed(ready, now);
         let kept = thawed.is_some() || agent.lease.keeps_slots(id, ready);
         let joiner = self.of(id).unwrap_or_default();
         if !self.nodes[me].server.up || (!kept && self.drop_slots(me, joiner).is_err()) {

@@ -177,7 +177,7 @@ fn a_node_joins_slow_members_with_one_copy() {
                 is_slow: true,
                 joiners: vec![0],
                 faults: Vec::new(),
-                has_old_source: false,
+                source_lacks_module: false,
                 changes_schema: false,
                 bad_calls: 0,
                 write_every: 1_000,

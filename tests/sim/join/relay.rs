@@ -25,12 +25,12 @@ pub enum Delivery {
 }
 
 impl World {
-    /// A relay needs the server module of a current release on both ends of the stream.
+    /// A relay needs the server module on both ends of the stream.
     pub fn can_relay(&self, subscriber: usize, provider: usize) -> bool {
-        !self.nodes[subscriber].is_old && !self.nodes[provider].is_old
+        !self.nodes[subscriber].lacks_module && !self.nodes[provider].lacks_module
     }
 
-    /// The request of a worker that starts now, as in `pgaa.request_stream()`.
+    /// The request of a worker that starts now, as in `pgaa.stream_sources()`.
     pub fn request(&self, subscriber: usize, provider: usize) -> Option<Request> {
         if !self.can_relay(subscriber, provider) {
             return None;

@@ -70,8 +70,8 @@ pub struct Story {
     pub faults: Vec<(When, Fault, u64)>,
     /// The member that loses what it needs next, if one does.
     pub loser: Option<usize>,
-    /// Does the member that joiners prefer as their source run an old release?
-    pub has_old_source: bool,
+    /// Does the member that joiners prefer as their source run without the server module?
+    pub source_lacks_module: bool,
     /// Do the direct streams keep causal order? Only then can members relay for each other, and nodes join without one.
     pub is_ordered: bool,
     /// Do applications change the schema?
@@ -101,7 +101,7 @@ impl Story {
             joiners: (0..joiners).map(|_| rng.random_range(0..3_000)).collect(),
             faults: (0..count).map(|_| fault(rng)).collect(),
             loser: None,
-            has_old_source: seed % 5 == 3,
+            source_lacks_module: seed % 5 == 3,
             is_ordered: false,
             changes_schema: seed % 3 == 1,
             is_slow: false,
@@ -219,7 +219,7 @@ impl Story {
         let mut rng = SmallRng::seed_from_u64(seed ^ 0xAB5E_47AB_5E47);
         let rng = &mut rng;
         story.members = rng.random_range(3..=5);
-        story.has_old_source = false;
+        story.source_lacks_module = false;
         story.is_ordered = true;
         story.faults.retain(|(_, what, _)| *what != Fault::Destroy);
         for member in 0..rng.random_range(1..=(story.members - 1) / 2) {

@@ -83,8 +83,8 @@ pub struct Node {
     pub epoch: DataEpoch,
     pub server: Server,
     pub agent: Agent,
-    /// It runs an old release, whose server forwards transactions and can't relay them.
-    pub is_old: bool,
+    /// Its server runs without the module, so it forwards transactions and can't relay them.
+    pub lacks_module: bool,
     /// Gone for ever.
     pub destroyed: bool,
     /// It has left, in order: nothing of what it was told to store may go with it.
@@ -165,13 +165,13 @@ impl World {
             )
         });
         let source = ids[..story.members].iter().map(|(id, _)| *id).min();
-        let old = source.filter(|_| story.has_old_source);
+        let without_module = source.filter(|_| story.source_lacks_module);
         let nodes = ids.iter().map(|(id, epoch)| Node {
             id: *id,
             epoch: *epoch,
             server: Server::new(rng.random_range(1_000..1_000_000)),
             agent: Agent::default(),
-            is_old: old == Some(*id),
+            lacks_module: without_module == Some(*id),
             destroyed: false,
             left: false,
             ledger: BTreeMap::new(),

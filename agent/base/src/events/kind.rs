@@ -70,7 +70,7 @@ pub enum EventKind {
     BackupMoveUnrecorded,
     /// This node has a new address.
     AddressChanged,
-    /// All members are upgraded: run each schema change on one node from now on.
+    /// Stored by earlier releases: all members were upgraded.
     UpgradeFinished,
     /// This node is now the home of the mesh.
     HomeTaken,
@@ -120,7 +120,7 @@ pub enum EventKind {
     RowsNotNamed,
     /// Rows were compared without a member that was removed.
     ComparedWithout,
-    /// Tables without a primary key have rows from before an upgrade, which other nodes may lack.
+    /// Stored by earlier releases: tables without a primary key had rows that other nodes may lack.
     RowsNotSent,
     /// The schema lease expired because too few members answered. Transactions that were changing the schema were
     /// terminated: retry them.

@@ -35,7 +35,7 @@ pub struct Versions {
     pub postgres: u32,
     /// pglogical's extension version, "2.4.2"; empty while unknown.
     pub pglogical: String,
-    /// The newest migration of the schema `pgaa` in its database; 0 while unknown, and from 9a1ae08.
+    /// The newest migration of the schema `pgaa` in its database; 0 while unknown.
     #[serde(default)]
     pub schema: u32,
 }
@@ -188,7 +188,7 @@ pub struct NodeRecord {
     pub generation: u64,
     /// The node's name.
     pub name: Name,
-    /// The fingerprint of the node's key; `None` from 9a1ae08.
+    /// The fingerprint of the node's key; `None` in a record that the first release has stored.
     #[serde(default)]
     pub key: Option<KeyPrint>,
     /// The node's site; empty if none is configured.
@@ -305,7 +305,7 @@ impl NodeRecord {
 /// The home section of a node's record.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HomeAnnouncement {
-    /// Should applications write here now? An agent of 9a1ae08 never says so, and is never the home.
+    /// Should applications write here now?
     pub able: bool,
     /// The claim to be the home of the mesh; 0: none.
     pub mesh: u64,

@@ -1,64 +1,87 @@
-//! The features that depend on the versions of all members' agents.
+//! Which releases can run in one mesh: this one, and the previous one during a rolling upgrade.
 
 use crate::cluster::record::NodeRecord;
 use crate::cluster::roster::Roster;
-use crate::cluster::state::NodeState;
+use crate::finding::{Finding, FindingCode, Health, Subject};
 use crate::ids::NodeId;
 
-/// The migration from which on a node has the replicated tables for schema changes and roles.
-pub const SHARED_FORMAT: u32 = 21;
+/// The major and minor version of the previous release.
+const PREVIOUS_RELEASE: (u32, u32) = (0, 6);
 
-/// The migration of the first agents that know witnesses, and joins while a member is down.
-pub const QUORUM_FORMAT: u32 = 35;
+/// What an operator does about an agent or a server module from before the previous release.
+pub const UPGRADE_PATHS: &str = "A rolling upgrade starts from 0.6.0: upgrade to 0.6.0 first, and restart all servers. \
+     Or stop all nodes, both pgaa-agent and PostgreSQL, install this version on each, and start them";
 
-/// Agents up to 0.4.0 lack this migration, and know no claims on collisions.
-pub const CLAIMS_FORMAT: u32 = 42;
-
-/// Does this node's agent have [`QUORUM_FORMAT`]?
-#[must_use]
-pub fn knows_quorum(record: &NodeRecord) -> bool {
-    record.epoch.is_witness() || record.versions.schema >= QUORUM_FORMAT
+/// How an agent's version relates to this one's.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Release {
+    /// It can't run beside this one.
+    Outdated,
+    /// A rolling upgrade starts from it.
+    Previous,
+    /// This one, or a later one.
+    Current,
 }
 
-/// Why the witness `me` must stay unknown to the members: an agent of 0.1 would take it for a server.
-#[must_use]
-pub fn witness_obstacle(roster: &Roster, me: NodeId) -> Option<String> {
-    let is_old = |record: &&NodeRecord| (1..QUORUM_FORMAT).contains(&record.versions.schema);
-    let old = roster.records.values().find(is_old)?;
-    roster
-        .record(me)
-        .is_none()
-        .then(|| format!("upgrade pgaa-agent on {} first", old.name))
+impl Release {
+    /// Of a version such as "0.6.0". `None` for another text.
+    #[must_use]
+    pub fn of(version: &str) -> Option<Release> {
+        let mut numbers = version.split('.').map(|part| part.parse::<u32>().ok());
+        let found = (numbers.next()??, numbers.next()??);
+        Some(match found.cmp(&PREVIOUS_RELEASE) {
+            std::cmp::Ordering::Less => Release::Outdated,
+            std::cmp::Ordering::Equal => Release::Previous,
+            std::cmp::Ordering::Greater => Release::Current,
+        })
+    }
+
+    /// Of the agent that answers with this generation. `None` if an earlier run has written the record: after an upgrade with
+    /// all nodes stopped, the stored records still have the old versions.
+    #[must_use]
+    pub fn running(record: &NodeRecord, generation: u64) -> Option<Release> {
+        Release::of(&record.versions.agent).filter(|_| record.generation >= generation)
+    }
 }
 
-/// The other members that are not known to have this migration.
+/// Names the members that answer, and whose agents are outdated.
 #[must_use]
-pub fn outdated_members(roster: &Roster, me: NodeId, format: u32) -> Vec<String> {
-    let lacks = |member: &NodeId| {
-        let record = roster.records.get(member);
-        *member != me && record.is_none_or(|record| record.versions.schema < format)
-    };
-    let members = roster.members().into_iter().filter(lacks);
-    members.map(|member| roster.name_of(member)).collect()
+pub fn upgrade_finding(names: &[String]) -> Option<Finding> {
+    (!names.is_empty()).then(|| Finding {
+        severity: Health::Critical,
+        code: FindingCode::UpgradePending.into(),
+        text: format!(
+            "the agent of {} is too old for this mesh, which refuses its requests. {UPGRADE_PATHS}",
+            names.join(", ")
+        ),
+        command: "stop pgaa-agent and PostgreSQL there, install this version, and start both"
+            .to_owned(),
+        subject: Subject::default(),
+    })
 }
 
-/// Why `joiner` can't join: it runs such an agent, or a member does.
+/// Why `joiner` can't join: it is older than all members, which may already replicate tables that it lacks.
 #[must_use]
 pub fn join_obstacle(roster: &Roster, joiner: NodeId) -> Option<String> {
-    let blocks = |record: &&NodeRecord| {
-        // Later agents publish format 0 while their server is down, but always a key.
-        let outdated = record.versions.schema < SHARED_FORMAT && record.key.is_none();
-        outdated && (record.node == joiner || record.state == NodeState::Ready)
-    };
-    let records = || roster.records.values();
-    // The members may already replicate tables that a joiner lacks which is older than all of them.
-    let oldest = records()
-        .filter(|record| record.joined)
-        .map(|record| record.versions.schema)
-        .min();
-    let too_old = |record: &&NodeRecord| (1..oldest.unwrap_or(0)).contains(&record.versions.schema);
-    let record = records()
-        .find(blocks)
-        .or(roster.records.get(&joiner).filter(too_old))?;
-    Some(format!("upgrade pgaa-agent on {} first", record.name))
+    let members = roster.records.values().filter(|record| record.joined);
+    let oldest = members.map(|record| record.versions.schema).min()?;
+    let record = roster.records.get(&joiner)?;
+    // An agent publishes format 0 until it has seen its server.
+    (1..oldest)
+        .contains(&record.versions.schema)
+        .then(|| format!("upgrade pgaa-agent on {} first", record.name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn versions_compare_as_numbers() {
+        assert_eq!(Release::of("0.5.9"), Some(Release::Outdated));
+        assert_eq!(Release::of("0.6.1"), Some(Release::Previous));
+        assert_eq!(Release::of("0.10.0"), Some(Release::Current));
+        assert_eq!(Release::of("1.0.0"), Some(Release::Current));
+        assert_eq!(Release::of(""), None);
+    }
 }

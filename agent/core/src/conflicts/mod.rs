@@ -47,7 +47,7 @@ pub struct WorkerFailure {
     pub relation: Option<String>,
     /// The transaction, where there was one.
     pub commit: Option<Commit>,
-    /// How often the transaction has failed; 0 with a module before 0.3.0, which continues past no row.
+    /// How often the transaction has failed.
     #[serde(default)]
     pub attempts: u32,
     /// Does the next worker start at once, and write its rows one by one?

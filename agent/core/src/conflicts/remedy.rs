@@ -30,7 +30,6 @@ pub fn explain_failure(
         None if failure.is_of_mesh() => {
             "it changes the schema, and such a transaction is never skipped"
         }
-        None if failure.attempts == 0 => "this server still runs the module of an earlier release",
         None if is_damaged(sqlstate) => "the server can't read its own data",
         None if ["23505", "23P01"].contains(&sqlstate) => {
             "cluster.conflict_resolution is error, so that a person decides"
@@ -98,12 +97,5 @@ mod tests {
         assert!(why(&failure("public.t", "23505")).contains("a person decides"));
         assert!(why(&failure("public.t", "53100")).contains("may be temporary"));
         assert!(why(&failure("pgaa.schema_change", "23505")).contains("never skipped"));
-        assert!(
-            why(&WorkerFailure {
-                attempts: 0,
-                ..failure("public.t", "23505")
-            })
-            .contains("earlier release")
-        );
     }
 }

@@ -3,7 +3,7 @@
 use super::ReportedCode;
 use serde::{Deserialize, Serialize};
 
-/// The facts by which findings are grouped under their causes. Agents before 0.4.0 send none.
+/// The facts by which findings are grouped under their causes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Subject {

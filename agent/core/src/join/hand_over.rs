@@ -202,7 +202,7 @@ pub(super) async fn hand_over<H: JoinHost>(
         .iter()
         .all(|it| roster.record(it.node).is_some_and(|it| it.is_ordered))
     {
-        held.announce_newer(host, MemberStep::FreezeSchema).await?;
+        held.request_of_all(host, MemberStep::FreezeSchema).await?;
     }
     host.reached("prepared").await;
     let through = subscription_to(host, source)?;

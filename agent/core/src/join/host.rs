@@ -114,7 +114,7 @@ pub enum MemberStep {
     CreateSlot {
         /// The subscription's name.
         subscription: String,
-        /// The subscription whose slot it should be a copy of. Releases up to 0.4.0 ignore that.
+        /// The subscription whose slot it should be a copy of.
         original: Option<String>,
     },
     /// Is the slot for this subscription, of the joiner's or of its source's, there, and the one it

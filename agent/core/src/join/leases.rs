@@ -13,7 +13,6 @@ use crate::cluster::membership::membership_voters;
 use crate::cluster::record::{JoinPhase, NodeRecord};
 use crate::cluster::roster::Roster;
 use crate::cluster::state::NodeState;
-use crate::cluster::versions::knows_quorum;
 use crate::deadline::{Delay, Patience};
 use crate::ids::{NodeId, Ordinal};
 use crate::quorum::is_majority;
@@ -99,10 +98,8 @@ fn can_do_without<H: JoinHost>(
     let is_needed =
         host.resumable() == Some(member) || is_handed_over && !roster.is_witness(member);
     let record = roster.record(member);
-    let is_current = |record: &NodeRecord| {
-        record.node == host.me()
-            || !record.joined
-            || knows_quorum(record) && (record.is_ordered || record.epoch.is_witness())
+    let can_relay = |record: &NodeRecord| {
+        record.node == host.me() || !record.joined || record.is_ordered || record.epoch.is_witness()
     };
     let is_at_rest = |record: &NodeRecord| {
         if record.joined {
@@ -116,7 +113,7 @@ fn can_do_without<H: JoinHost>(
     let is_dispensable = roster.is_witness(member)
         || (is_new || host.is_witness()) && record.is_some_and(is_at_rest);
     is_dispensable
-        && roster.all_records().all(is_current)
+        && roster.all_records().all(can_relay)
         && host.is_down(member, if is_needed { GRACE.get() } else { DOWN_AFTER })
 }
 
@@ -242,21 +239,17 @@ impl HeldLeases {
         )))
     }
 
-    /// Asks every member and witness for a step that agents of 0.1 don't know. Those keep the schema frozen throughout.
-    pub(super) async fn announce_newer<H: JoinHost>(
+    /// Asks every member and witness that has given its lease for a step.
+    pub(super) async fn request_of_all<H: JoinHost>(
         &self,
         host: &H,
         step: MemberStep,
     ) -> Result<(), JoinFailure> {
         let roster = host.roster()?;
-        let newer = self
-            .epochs
-            .keys()
-            .filter_map(|node| roster.record(*node))
-            .filter(|record| knows_quorum(record));
-        let newer: Vec<OtherMember> = newer.map(OtherMember::of).collect();
+        let records = self.epochs.keys().filter_map(|node| roster.record(*node));
+        let members: Vec<OtherMember> = records.map(OtherMember::of).collect();
         try_join_all(
-            newer
+            members
                 .iter()
                 .map(|member| self.request_step(host, member, step.clone())),
         )

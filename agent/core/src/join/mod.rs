@@ -26,7 +26,6 @@ use crate::cluster::reachability::Reach;
 use crate::cluster::record::{EdgeState, JoinPhase, NodeRecord};
 use crate::cluster::roster::Roster;
 use crate::cluster::state::NodeState;
-use crate::cluster::versions::knows_quorum;
 use crate::deadline::{Delay, Patience};
 use crate::ids::NodeId;
 use futures_util::future::try_join_all;
@@ -176,7 +175,7 @@ async fn run_steps<H: JoinHost>(
         return Ok(());
     }
     if !host.absent().is_empty() {
-        held.announce_newer(host, MemberStep::SuspendAbsent).await?;
+        held.request_of_all(host, MemberStep::SuspendAbsent).await?;
     }
     commit_membership(host, held).await
 }
@@ -301,7 +300,7 @@ async fn resumable_source<H: JoinHost>(
             .await?
             .is_none()
         {
-            held.announce_newer(host, MemberStep::AllowSchema).await?;
+            held.request_of_all(host, MemberStep::AllowSchema).await?;
             host.enter(JoinPhase::Copying)?;
             return Ok(Some(source.clone()));
         }
@@ -317,13 +316,13 @@ async fn copy_structure<H: JoinHost>(
     source: &OtherMember,
     members: &[OtherMember],
 ) -> Result<(), JoinFailure> {
-    held.announce_newer(host, MemberStep::AllowSchema).await?;
+    held.request_of_all(host, MemberStep::AllowSchema).await?;
     // First, so that what an earlier attempt has left does not count as taken.
     clear_previous_attempt(host, held, members).await?;
     preflight::run_preflight(host, held, source, members).await?;
     host.enter(JoinPhase::Copying)?;
     let mut snapshot = export_snapshot(host, held, source).await?;
-    held.announce_newer(host, MemberStep::FreezeSchema).await?;
+    held.request_of_all(host, MemberStep::FreezeSchema).await?;
     host.reached("copying").await;
     if !host.is_snapshot_current(source).await? {
         held.request_step(host, source, MemberStep::DropSlots)
@@ -332,12 +331,7 @@ async fn copy_structure<H: JoinHost>(
     }
     // A newer server needs the newer pg_dump.
     let roster = host.roster()?;
-    let major = |node| {
-        roster
-            .record(node)
-            .filter(|it| knows_quorum(it))
-            .map(|it| it.versions.postgres / 10_000)
-    };
+    let major = |node| roster.record(node).map(|it| it.versions.postgres / 10_000);
     let mut dump = None;
     if major(source.node).is_some()
         && major(source.node) == major(host.me())
@@ -351,7 +345,7 @@ async fn copy_structure<H: JoinHost>(
         .await?;
     host.copy_structure(source, dump).await?;
     // A member whose freeze has expired refuses this.
-    let thawed = held.announce_newer(host, MemberStep::AllowSchema).await;
+    let thawed = held.request_of_all(host, MemberStep::AllowSchema).await;
     thawed.or_else(|failure| host.discard_copy().and(Err(failure)))
 }
 
@@ -394,7 +388,7 @@ async fn copy_rows_and_streams<H: JoinHost>(
         hand_over::hand_over(host, held, source, members).await?;
     }
     hand_over::catch_up(host, held, members).await?;
-    held.announce_newer(host, MemberStep::FreezeSchema).await?;
+    held.request_of_all(host, MemberStep::FreezeSchema).await?;
     hand_over::await_heartbeats(host, held, members).await?;
     host.reached("handed_over").await;
     Ok(())
@@ -415,7 +409,7 @@ async fn confirm_hand_over<H: JoinHost>(
             member.name
         )));
     }
-    held.announce_newer(host, MemberStep::FreezeSchema).await?;
+    held.request_of_all(host, MemberStep::FreezeSchema).await?;
     Ok(members)
 }
 

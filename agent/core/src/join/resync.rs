@@ -79,7 +79,7 @@ pub(super) async fn prepare_resync<H: JoinHost>(
     drain_own_changes(host, held, &following).await?;
     host.reached("drained").await;
     preflight::try_structure(host, &source).await?;
-    held.announce_newer(host, MemberStep::AllowSchema).await?;
+    held.request_of_all(host, MemberStep::AllowSchema).await?;
     host.judge_conflicts().await?;
     host.export().await?;
     if let Some(member) = refusing.first() {

@@ -120,8 +120,6 @@ pub struct PostgresFacts {
     pub access_wrong: Vec<String>,
     /// Descriptions of ordinary roles' code that replication runs as superuser.
     pub untrusted_code: Vec<String>,
-    /// Does this node wait until all members are upgraded (see [`crate::plan::upgrade`])?
-    pub awaits_upgrade: bool,
     /// Settings that differ from what the mesh needs.
     pub drifts: Vec<SettingDrift>,
     /// Settings whose new value waits for a restart.
@@ -269,7 +267,7 @@ pub enum Route {
     Closed,
 }
 
-/// The process that writes a stream to its spool. A server module before 0.4.0 has none.
+/// The process that writes a stream to its spool.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ReceiverFacts {
     /// Does it run?

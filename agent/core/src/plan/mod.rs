@@ -26,7 +26,6 @@ mod spools;
 mod storage;
 #[cfg(test)]
 mod tests;
-pub mod upgrade;
 mod wal_holders;
 mod witness;
 
@@ -290,10 +289,7 @@ fn tables_into_set(view: &View<'_>, plan: &mut Plan) {
     plan.findings.extend(verdict.findings);
     let triggers = tables::add_trigger_findings(&view.postgres.replica_triggers);
     plan.findings.extend(triggers);
-    plan.findings
-        .extend(crate::plan::upgrade::upgrade_finding(view.inputs));
-    // An outdated member doesn't subscribe to tables without a primary key.
-    if view.inputs.lifecycle.stage == Stage::Ready && !view.postgres.awaits_upgrade {
+    if view.inputs.lifecycle.stage == Stage::Ready {
         let send_existing = !view.postgres.slots.is_empty();
         let add = verdict.add.into_iter();
         plan.actions.extend(add.map(|table| Action::AddTable {

@@ -10,10 +10,6 @@ use crate::text::abbreviate_names;
 use crate::time::Mono;
 use std::time::Duration;
 
-/// The migration with which a node can apply roles. A change for a table that a node lacks would stop
-/// its stream.
-pub const SINCE: u32 = 13;
-
 /// The interval between two attempts to apply what could not be applied.
 const RETRY: Duration = Duration::from_secs(10);
 
@@ -27,17 +23,14 @@ pub fn are_due(inputs: &Inputs<'_>, tried: Option<Mono>) -> bool {
         return false;
     };
     let roles = &postgres.roles;
-    if inputs.lifecycle.stage != Stage::Ready
-        || inputs.lifecycle.quarantined.is_some()
-        || postgres.awaits_upgrade
-    {
+    if inputs.lifecycle.stage != Stage::Ready || inputs.lifecycle.quarantined.is_some() {
         return false;
     }
     if !roles.travel {
         // A node that isn't ready may lack the slot through which it would get them.
         return roster.members().iter().all(|member| {
             let record = roster.records.get(member);
-            record.is_some_and(|r| r.state == NodeState::Ready && r.versions.schema >= SINCE)
+            record.is_some_and(|r| r.state == NodeState::Ready)
         });
     }
     let rested = tried.is_none_or(|tried| inputs.now.since(tried) >= RETRY);

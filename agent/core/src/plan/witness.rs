@@ -4,8 +4,7 @@ use super::{Inputs, Plan, reach_of};
 use crate::cluster::lifecycle::Stage;
 use crate::cluster::reachability::Reach;
 use crate::cluster::record::JoinPhase;
-use crate::cluster::versions::witness_obstacle;
-use crate::finding::{Finding, FindingCode, Health, Subject, WaitingOn};
+use crate::finding::{Finding, FindingCode, Health, Subject};
 use crate::plan::action::Action;
 
 pub(super) fn advance_stage(inputs: &Inputs<'_>, plan: &mut Plan) {
@@ -15,10 +14,6 @@ pub(super) fn advance_stage(inputs: &Inputs<'_>, plan: &mut Plan) {
     else {
         return;
     };
-    if let Some(obstacle) = witness_obstacle(roster, inputs.me) {
-        plan.waiting.push(WaitingOn::new("upgrade", obstacle));
-        return;
-    }
     plan.actions.extend(match inputs.lifecycle.stage {
         Stage::Single | Stage::Left => None,
         _ if roster.tombstones.contains_key(&inputs.me) => Some(Action::FinishLeaving),

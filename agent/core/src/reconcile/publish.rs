@@ -4,7 +4,6 @@
 use crate::backup::claim::BackupAnnouncement;
 use crate::cluster::heartbeat_series;
 use crate::cluster::record::{Endpoints, HomeAnnouncement, NodeRecord, Versions, has_same_content};
-use crate::cluster::versions::witness_obstacle;
 use crate::finding::Finding;
 use crate::ids::{DataEpoch, KeyPrint, Lsn, Name, NodeId};
 use crate::observed::PostgresFacts;
@@ -96,8 +95,7 @@ fn make_record(
     previous: Option<&NodeRecord>,
 ) -> Option<NodeRecord> {
     let postgres = inputs.observed.postgres.known();
-    let is_announced =
-        inputs.policy.is_witness && witness_obstacle(inputs.roster?, inputs.me).is_none();
+    let is_announced = inputs.policy.is_witness && inputs.roster.is_some();
     // While PostgreSQL can't be seen the last word about it stands, but for the state.
     let epoch = postgres
         .and_then(|p| p.epoch)

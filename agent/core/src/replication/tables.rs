@@ -100,10 +100,10 @@ fn inserts_only(tables: &[String]) -> Option<Finding> {
         severity: Health::Degraded,
         code: FindingCode::InsertsOnly.into(),
         text: format!(
-            "updates and deletes of {} tables, such as {first}, stay on their node until all members have loaded the server module",
+            "updates and deletes of {} tables, such as {first}, stay on their node until the server module has created their trigger",
             tables.len()
         ),
-        command: "upgrade pgaa-agent, then pgaa-agent node restart, on each node".to_owned(),
+        command: "pgaa-agent node restart, if this node runs without the server module".to_owned(),
         subject: Subject::default(),
     })
 }

@@ -4,9 +4,6 @@
 use crate::finding::{Finding, FindingCode, Health, Subject};
 use serde::{Deserialize, Serialize};
 
-/// The migration with which a node can receive incidents.
-pub const SINCE: u32 = 23;
-
 /// Undecided incidents by kind.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

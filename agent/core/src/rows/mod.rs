@@ -17,7 +17,6 @@ pub mod incident;
 mod lockstep;
 mod overdue;
 mod races;
-mod referrers;
 mod repair;
 mod row_change;
 mod rule;
@@ -34,7 +33,6 @@ pub use decoded::{DecodedChange, DecodedRow, decode_removal, decode_write};
 pub use departing::rows_that_need_me;
 pub use overdue::OverdueRepairs;
 pub use races::{DeleteWatch, MeshProgress, WalStep};
-pub use referrers::Referrers;
 pub use row_change::row_change;
 pub use rule::{Reason, RowResolution, resolve_row};
 
@@ -68,8 +66,7 @@ pub struct Version {
     pub repaired: bool,
 }
 
-/// A [`Version::token`] that matches whichever version the node has. No transaction has this ID, so an agent before
-/// 0.3.0 finds no row.
+/// A [`Version::token`] that matches whichever version the node has. No transaction has this ID.
 pub const ANY_VERSION: u32 = 0;
 
 /// The state of one key on one node.

@@ -65,6 +65,10 @@ impl MeshHost for MeshService {
         Ok(())
     }
 
+    fn is_outdated(&self, member: NodeId) -> bool {
+        self.0.peers.is_outdated(member)
+    }
+
     fn expects(&self, address: IpAddr) -> bool {
         let member = self.0.cluster.with_roster(|roster| {
             let mut records = roster.all_records();

@@ -200,8 +200,7 @@ pub async fn exchange_rosters(
 /// A member that answers and refuses says something about this node's place in the mesh.
 fn note_refusal(node: &ClusterContext, peer: NodeId, address: SocketAddr, refusal: &Refusal) {
     match refusal.code.as_str() {
-        // The first release says "buried".
-        "removed" | "buried" | "parted" => {
+        "removed" | "parted" => {
             let text = format!("{} at {address} refuses this node: {refusal}", peer.short());
             node.cluster.note_parted(text);
             // Two halves that have removed each other both go on.

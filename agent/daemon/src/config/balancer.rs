@@ -1,10 +1,9 @@
 //! `pgaa-agent balancer` and `prometheus`: what the machines around the mesh need to know of it.
 
 use super::change::apply_change;
-use crate::failover::lease::outdated_member;
 use crate::state::agent::AgentState;
 use crate::state::context::ConfigContext;
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, ensure};
 use pgaa_base::config::mesh::parse_assignment;
 use pgaa_base::config::{BALANCER_KEY, Seed};
 use pgaa_core::cluster::state::NodeState;
@@ -139,9 +138,6 @@ async fn provide_key(node: &Arc<ConfigContext>) -> anyhow::Result<(String, Optio
         .map_or(&node.settings.network, |it| &it.settings.network);
     if let Some(key) = &settings.balancer_key {
         return Ok((key.0.clone(), None));
-    }
-    if let Some(name) = outdated_member(&roster) {
-        bail!("{name} runs an older agent");
     }
     let key = FeedKey::generate().context("the operating system provides no random numbers")?;
     let edit = parse_assignment(&format!("{BALANCER_KEY}={key}")).map_err(anyhow::Error::msg)?;

@@ -2,7 +2,6 @@
 
 use super::request_all;
 use crate::cluster::membership;
-use crate::failover::lease;
 use crate::state::context::ConfigContext;
 use anyhow::{Context, bail, ensure};
 use pgaa_base::config::mesh::{Edit, apply_edits, describe_difference};
@@ -23,9 +22,6 @@ pub(super) const NO_CLUSTER: &str =
 /// How often a change is derived again because another one has come first.
 const TRIES_MAX: u32 = 10;
 
-/// The releases whose agents would drop the settings.
-const OUTDATED: [&str; 2] = ["0.1.", "0.2."];
-
 /// The outcome has the difference as its text, and the new version as its JSON.
 pub(super) async fn apply_change(
     node: &Arc<ConfigContext>,
@@ -34,14 +30,6 @@ pub(super) async fn apply_change(
 ) -> anyhow::Result<ActOutcome> {
     for _ in 0..TRIES_MAX {
         let roster = node.cluster.roster().context(NO_CLUSTER)?;
-        let mut records = roster.all_records();
-        if let Some(old) = records.find(|record| {
-            OUTDATED
-                .iter()
-                .any(|it| record.versions.agent.starts_with(it))
-        }) {
-            bail!("upgrade pgaa-agent on {} first", old.name);
-        }
         let loaded = node.config.loaded();
         let next = apply_edits(&roster.config, &loaded.files, edits).map_err(anyhow::Error::msg)?;
         ensure!(
@@ -150,14 +138,7 @@ async fn check_writes(
             );
         }
     }
-    let outdated = lease::outdated_member(roster)
-        .filter(|_| next.mode != current.mode && !next.covers(current));
-    Ok(notes + &outdated.map_or_else(String::new, |name| {
-        format!(
-            "\n{name} runs an older agent, so the nodes admit writes at once. Keep the applications stopped until \
-             pgaa-agent sequences fix has succeeded."
-        )
-    }))
+    Ok(notes)
 }
 
 /// Refuses settings in which a role belongs to two homes. Returns a note for each site without a server, because its name may be misspelt.

@@ -39,11 +39,10 @@ pub async fn run(node: Arc<ConflictsContext>) {
     }
 }
 
-/// `is_cleared`: was all removed that another policy or release has left?
+/// `is_cleared`: was all removed that another policy has left?
 async fn run_once(node: &Arc<ConflictsContext>, is_cleared: &mut bool) -> anyhow::Result<()> {
     let policy = node.settings.policy.conflict_resolution;
     if !*is_cleared {
-        node.postgres.conflicts.drop_retired_slot().await?;
         if !policy.needs_older_row() {
             node.postgres.conflicts.forget_undecided(None).await?;
         }

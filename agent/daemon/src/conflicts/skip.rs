@@ -40,10 +40,6 @@ pub async fn skip_transaction(
          correct here what status shows, and it is applied",
         commit.xid
     );
-    ensure!(
-        failure.attempts > 0,
-        "this server still runs the module of an earlier release: pgaa-agent node restart"
-    );
     let (edge, path) = (
         inbound_edge(node, target)?,
         export_file(node, &name, commit)?,

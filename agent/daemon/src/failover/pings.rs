@@ -9,6 +9,7 @@ use crate::state::agent::AgentState;
 use crate::state::context::FailoverContext;
 use futures_util::future::join_all;
 use pgaa_base::config::NetworkProfile;
+use pgaa_core::cluster::versions::Release;
 use pgaa_core::failover::home::HomePace;
 use pgaa_core::ids::NodeId;
 use pgaa_network::peer::HomeEnvelope;
@@ -61,16 +62,23 @@ async fn ping_member(node: Arc<FailoverContext>, member: NodeId, address: Socket
     let generation = node.identity.generation();
     let (homes, pace) = (&node.failover.homes, home_pace(&node));
     let (ours, asked_at) = (homes.envelope_for(member, &pace), homes.now());
-    if let Ok(theirs) = node
+    let reply = node
         .peers
-        .exchange_homes((member, address), generation, &ours)
-        .await
-    {
+        .exchange_homes((member, address), generation, &ours);
+    let Ok((their_generation, theirs)) = reply.await else {
+        return;
+    };
+    node.cluster.note_ping(member, sent_at);
+    let release = node
+        .cluster
+        .with_roster(|roster| Release::running(roster.record(member)?, their_generation));
+    let is_outdated = release.flatten() == Some(Release::Outdated);
+    node.peers.set_outdated(member, is_outdated);
+    if !is_outdated {
         homes.note_reply(member, theirs, asked_at, &pace);
         node.failover
             .answers
             .note(member, sent_at, node.clocks.mono());
-        node.cluster.note_ping(member, sent_at);
     }
 }
 

@@ -152,7 +152,7 @@ async fn probe_repeatedly(node: Arc<FailoverContext>, member: NodeId) {
             Err(error) => {
                 debug!("the probe of {member} failed: {error:#}");
                 health.lock().note_error(member);
-                // Such as a server with a module before 0.5.0, which logs each attempt.
+                // A server logs each statement that it refuses.
                 let has_refused = *step.borrow() == Sickness::Disk;
                 tokio::time::sleep(if has_refused { FLUSH_MAX / 4 } else { PERIOD }).await;
             }

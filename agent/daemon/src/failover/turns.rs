@@ -74,7 +74,7 @@ async fn first_obstacle(node: &FailoverContext, ticket: u64) -> Option<NodeId> {
     .await;
     let mut asked = members.into_iter().zip(answers);
     let blocking =
-        asked.find(|(_, answer)| !matches!(answer, Ok(false) | Err(PeerError::Unsupported(_))));
+        asked.find(|(_, answer)| !matches!(answer, Ok(false) | Err(PeerError::Outdated(_))));
     blocking.map(|((member, _), _)| member)
 }
 

@@ -26,7 +26,6 @@ use pgaa_core::observed::{ApplyFailure, Fact, Observed, PostgresFacts};
 use pgaa_core::plan::action::Action;
 use pgaa_core::plan::check::check_plan;
 use pgaa_core::plan::memory::Memory;
-use pgaa_core::plan::upgrade::can_finish;
 use pgaa_core::plan::{Inputs, Plan, make_plan, roles, state_of};
 use pgaa_core::reconcile::idle::IdleTimer;
 use pgaa_core::reconcile::publish::{PublishedFacts, Publisher};
@@ -256,20 +255,17 @@ impl Reconciler {
         }
     }
 
-    /// Takes the step of an upgrade that is due, and returns whether it has. A new agent may bring migrations and
+    /// Migrates the database if that is due, and returns whether it has. A new agent may bring migrations and
     /// functions, so the database is prepared again once after each start, and when the server has loaded the module.
     async fn upgrade_if_due(&mut self, observation: &Observation) -> bool {
         let node = Arc::clone(&self.node);
         let facts = observation.observed.postgres.known();
         let has_module = facts.is_some_and(upgrade::has_module);
         let due = !self.migrated || has_module && !self.had_module;
-        let done = if due && facts.is_some_and(|facts| facts.epoch.is_some()) {
-            upgrade::migrate_schema(&node).await
-        } else if can_finish(&observation.inputs(&node, &self.memory)) {
-            upgrade::finish_upgrade(&node).await
-        } else {
+        if !due || facts.is_none_or(|facts| facts.epoch.is_none()) {
             return false;
-        };
+        }
+        let done = upgrade::migrate_schema(&node).await;
         self.upgrade_failure = done
             .err()
             .map(|error| format!("the database could not be upgraded: {error:#}"));

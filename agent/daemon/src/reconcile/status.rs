@@ -8,7 +8,9 @@ use crate::state::context::DaemonContext;
 use crate::state::formation::RestoreProgress;
 use crate::{join, schema};
 use pgaa_core::cluster::lifecycle::Stage;
+use pgaa_core::cluster::reachability::Reach;
 use pgaa_core::cluster::state::NodeState;
+use pgaa_core::cluster::versions::upgrade_finding;
 use pgaa_core::conflicts::undecided::UndecidedConflict;
 use pgaa_core::failover::sickness::HealthTable;
 use pgaa_core::finding::{Finding, FindingCode, Health, Subject, WaitingOn};
@@ -174,6 +176,16 @@ fn founding_report(
     (report, state, cause)
 }
 
+/// The members that answer, and whose agents are too old for this one.
+fn outdated_names(node: &DaemonContext) -> Vec<String> {
+    let mut reach = node.cluster.reach(node.clocks.mono());
+    reach.retain(|member, reach| *reach == Reach::Up && node.peers.is_outdated(*member));
+    let names = node
+        .cluster
+        .with_roster(|roster| reach.keys().map(|it| roster.name_of(*it)).collect());
+    names.unwrap_or_default()
+}
+
 fn collect_findings(node: &DaemonContext) -> Vec<Finding> {
     let mut findings = Vec::new();
     // A node that has left is refused by all members, as it should be.
@@ -200,6 +212,7 @@ fn collect_findings(node: &DaemonContext) -> Vec<Finding> {
             subject: Subject::default(),
         });
     }
+    findings.extend(upgrade_finding(&outdated_names(node)));
     findings.extend(refused_token(node));
     findings.extend(crate::cluster::gossip::blocked_finding(node));
     findings.extend(crate::config::config_findings(node));

@@ -1,25 +1,95 @@
-//! The steps of an upgrade: refusing what a newer agent has stored, migrating, and ending the wait for the members.
+//! The steps of an upgrade: refusing versions that this agent can't work with, and migrating.
 
 use crate::state::context::DaemonContext;
 use crate::state::misconfigured::Misconfigured;
 use crate::state::store::Store;
+use anyhow::anyhow;
+use futures_util::future::join_all;
+use pgaa_base::clock::Clocks;
 use pgaa_base::config::Settings;
-use pgaa_base::events::EventKind;
+use pgaa_base::trust::{Credentials, Identity};
 use pgaa_core::cluster::lifecycle::Stage;
+use pgaa_core::cluster::record::NodeRecord;
+use pgaa_core::cluster::roster::Roster;
+use pgaa_core::cluster::versions::{Release, UPGRADE_PATHS};
 use pgaa_core::observed::PostgresFacts;
-use pgaa_postgres::{self as postgres, Postgres, SqlError};
+use pgaa_network::peer::Peers;
+use pgaa_postgres::{self as postgres, Postgres, Setup, SqlError};
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
-/// Fails if a newer agent has run on this node. Writes nothing.
-pub async fn refuse_downgrade(settings: &Settings) -> anyhow::Result<()> {
+/// Fails if a newer agent has run on this node, or if its server or a member runs a release before the previous one. Writes
+/// nothing, so the earlier package can be installed again.
+pub async fn refuse_other_versions(settings: &Settings, clocks: Clocks) -> anyhow::Result<()> {
     // The server may be down, so the state directory has the format too.
     let found = Store::new(&settings.paths.state_dir).format()?;
     let known = postgres::newest_migration();
-    let checked = match found > known {
+    let setup = Postgres::new(settings).setup;
+    let own = match found > known {
         true => Err(SqlError::AgentTooOld { found, known }),
         false if settings.policy.is_witness => Ok(()),
-        false => Postgres::new(settings).setup.refuse_newer_format().await,
+        false => setup.refuse_other_versions().await,
     };
-    Ok(checked.map_err(|error| Misconfigured(error.into()))?)
+    let names = outdated_members(settings, &setup, clocks).await?.join(", ");
+    if !names.is_empty() {
+        let error = anyhow!("a release before 0.6.0 is running on {names}. {UPGRADE_PATHS}");
+        return Err(Misconfigured(error).into());
+    }
+    Ok(own.map_err(|error| Misconfigured(error.into()))?)
+}
+
+/// The members that answer, and run an outdated agent or server module. None once this version has run here: then the others
+/// have to follow.
+async fn outdated_members(
+    settings: &Settings,
+    setup: &Setup,
+    clocks: Clocks,
+) -> anyhow::Result<Vec<String>> {
+    let directory = &settings.paths.state_dir;
+    let Some((me, roster)) = Identity::known(directory)?.zip(Store::new(directory).roster()?)
+    else {
+        return Ok(Vec::new());
+    };
+    let stored = |record: &NodeRecord| Release::of(&record.versions.agent);
+    if roster.record(me).and_then(stored) == Some(Release::Current) {
+        return Ok(Vec::new());
+    }
+    // Only an agent of the previous release has seen its members restart with that release's module.
+    let old_servers = match roster.record(me).and_then(stored) {
+        Some(Release::Previous) => setup.outdated_servers().await.unwrap_or_default(),
+        Some(Release::Outdated | Release::Current) | None => Vec::new(),
+    };
+    let peers = Peers::new(Arc::new(Credentials::open(directory, me, clocks)?));
+    let is_suspect =
+        |it: &&NodeRecord| stored(it) == Some(Release::Outdated) || old_servers.contains(&it.node);
+    let suspects = roster
+        .all_records()
+        .filter(|it| it.node != me)
+        .filter(is_suspect);
+    let asked = suspects.map(async |member| {
+        let is_outdated = match running_release(&peers, &roster, member).await? {
+            Release::Outdated => true,
+            Release::Previous => old_servers.contains(&member.node),
+            Release::Current => false,
+        };
+        is_outdated.then(|| member.name.to_string())
+    });
+    Ok(join_all(asked).await.into_iter().flatten().collect())
+}
+
+/// Asks a member which release it runs. `None` if it doesn't answer, or has just started.
+async fn running_release(peers: &Peers, roster: &Roster, member: &NodeRecord) -> Option<Release> {
+    let (node, address) = (member.node, member.endpoints.grpc);
+    let mut offer = roster.clone();
+    offer.retain_records(|_| false);
+    let (theirs, _) = peers
+        .exchange(node, address, BTreeMap::new(), offer)
+        .await
+        .ok()?;
+    Release::running(
+        theirs.record(node)?,
+        peers.ping(node, address, 0).await.ok()?,
+    )
 }
 
 /// Has the server loaded this agent's module?
@@ -40,21 +110,6 @@ pub async fn migrate_schema(node: &DaemonContext) -> anyhow::Result<()> {
     }
     if postgres::refresh_access(&node.config.loaded().settings)?.any() {
         node.postgres.instance.reload_conf().await?;
-    }
-    Ok(())
-}
-
-/// Begins to replicate schema changes and roles: all members are upgraded.
-pub async fn finish_upgrade(node: &DaemonContext) -> anyhow::Result<()> {
-    let keyless = node.postgres.setup.finish_upgrade().await?;
-    let text = "all members are upgraded: run each schema change on one node from now on";
-    node.record_event(EventKind::UpgradeFinished, text);
-    if !keyless.is_empty() {
-        let text = format!(
-            "these tables have no primary key, and their rows from before the upgrade stay on this node alone: {}",
-            keyless.join(", ")
-        );
-        node.record_event(EventKind::RowsNotSent, text);
     }
     Ok(())
 }

@@ -21,9 +21,6 @@ const REST: Duration = Duration::from_secs(1);
 /// Longer definitions are compared as they are printed, characters.
 const WHOLE_CHARACTERS: u32 = 500_000;
 
-/// Agents before 656e2a8 cut definitions at this length, characters.
-const OLD_CHARACTERS: u32 = 10_000;
-
 /// Compares the structure of these tables or, where none is named, of everything.
 pub async fn build_report(participants: &Participants<'_>, tables: &[String]) -> StructureReport {
     let nodes = participants.nodes();
@@ -110,7 +107,7 @@ impl Members<'_> {
                 match u32::try_from(one.text.chars().count()) {
                     // The answer was full.
                     Ok(0) => objects.push(object),
-                    Ok(OLD_CHARACTERS | WHOLE_CHARACTERS) | Err(_) => {}
+                    Ok(WHOLE_CHARACTERS) | Err(_) => {}
                     Ok(_) => {
                         hashes.extend(Some(one.hash).zip(normal_hash(&object.kind, &one.text)))
                     }

@@ -18,23 +18,13 @@ const JOB: Job = Job::polling(
 /// The interval between two audits of a small schema that doesn't change.
 const SWEEP: LongTimer = LongTimer::seconds(60, 20);
 
-/// Gives the tables the triggers that all members can work with.
+/// Gives the tables their triggers.
 pub async fn protect_tables(node: &SchemaContext) -> Result<(), SqlError> {
-    follow_modules(node).await?;
+    node.postgres
+        .tables
+        .update_send_modes(node.settings.notifies)
+        .await?;
     node.postgres.tables.protect_tables().await.map(drop)
-}
-
-/// Returns whether tables need other triggers now.
-async fn follow_modules(node: &SchemaContext) -> Result<bool, SqlError> {
-    match node.cluster.with_roster(|roster| roster.members()) {
-        Some(members) => {
-            node.postgres
-                .tables
-                .follow_modules(&members, node.settings.notifies)
-                .await
-        }
-        None => Ok(false),
-    }
 }
 
 async fn restore_own_objects(node: &SchemaContext) -> Result<(), SqlError> {
@@ -71,7 +61,13 @@ async fn audit_triggers(
     let (changes, tables) = facts.map_or((None, 0), |facts| {
         (facts.catalog_changes, facts.tables.len())
     });
-    let (followed, now) = (follow_modules(node).await, node.clocks.mono());
+    let (followed, now) = (
+        node.postgres
+            .tables
+            .update_send_modes(node.settings.notifies)
+            .await,
+        node.clocks.mono(),
+    );
     if matches!(followed, Ok(false))
         && clean.is_some_and(|(before, due)| changes == Some(before) && now < due)
     {

@@ -29,7 +29,7 @@ pub struct Authorship {
     pub xid: u32,
 }
 
-/// A mark carries an [`Admission`] in its list of positions, under this node number. Older modules ignore those entries, and relay them.
+/// A mark carries an [`Admission`] in its list of positions, under this node number.
 const NO_NODE: Node = 0;
 
 /// The lease under which a transaction has committed.

@@ -6,6 +6,7 @@ pub mod catalog_changes;
 pub mod commit_order;
 pub mod confirm;
 pub mod flow;
+pub mod format;
 #[cfg(test)]
 mod fuzz;
 pub mod heap;

@@ -28,7 +28,7 @@ pub struct Intake {
     pub causes: Causes,
     /// Nothing beyond this is confirmed: a provider that was rolled back would use those positions again.
     pub reached: u64,
-    /// `None` from a module before 0.4.0.
+    /// `None` from a server without the module.
     pub demand: Option<ConfirmationLevel>,
     pub is_reply_requested: bool,
 }

@@ -116,7 +116,7 @@ impl Upstream {
         )
     }
 
-    /// The commits of a module before 0.4.0 expect to be visible when they are confirmed.
+    /// The commits of a server without the module expect to be visible when they are confirmed.
     pub fn demand(&self) -> ConfirmationLevel {
         self.intake.demand.unwrap_or(if self.intake.reached > 0 {
             ConfirmationLevel::Applied

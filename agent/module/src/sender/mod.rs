@@ -21,18 +21,19 @@ pub mod streaming;
 mod truncate;
 mod version;
 
-use crate::mesh::{mark, origins};
+use crate::mesh::{format, mark, origins};
 use crate::pg;
 use ledger::Ledger;
 use pgrx::pg_sys;
 
 /// Call it once, in a transaction of a WAL sender of the mesh.
 pub fn install() {
+    format::require_migrated();
     batch::install();
     key_columns::install();
     read_ahead::install();
     let request = pg::read_setting(c"pgaa.stream");
-    // A subscriber of 0.1 asks for nothing, and can't read marks.
+    // A subscriber without the module asks for nothing, and can't read marks.
     if let Some(request) = str::from_utf8(&request).ok().and_then(mark::parse_request) {
         let mut others = origins::read_origins();
         for own in others.extract_if(.., |origin| origin.number == 0) {

@@ -37,8 +37,7 @@ pub fn define_parameter() {
     );
 }
 
-/// Call it once, after the other callbacks are installed. A worker without a receiver asks for no parts, and 0.4.0 asks by another
-/// name: it has no fallback.
+/// Call it once, after the other callbacks are installed. A worker without a receiver asks for no parts.
 pub fn install(context: &mut LogicalDecodingContext) {
     if let Some(kept) = KeptParts::parse_request(&pg::read_setting(c"pgaa.parts")) {
         if !reorder::is_confirmed() {

@@ -9,9 +9,6 @@ use crate::pg::{self, Call};
 use pgrx::pg_guard;
 use pgrx::pg_sys::{self, Datum};
 
-/// The first server module that sends logical messages.
-const SENT_SINCE: usize = 6;
-
 // Not pgrx's wrapper, which would raise errors again without their position and context.
 unsafe extern "C-unwind" {
     fn pg_logical_emit_message_bytea(call: Call) -> Datum;
@@ -50,8 +47,8 @@ unsafe extern "C-unwind" fn is_duplicate(call: Call) -> bool {
 }
 
 fn do_all_members_send() -> bool {
-    // SAFETY: the function takes no argument, and returns an integer.
-    let oldest = find_own_function(c"oldest_module", &[])
+    // SAFETY: the function takes no argument, and returns a boolean.
+    let lacks = find_own_function(c"lacks_module", &[])
         .and_then(|function| unsafe { call_with(function, &[]) });
-    oldest.is_some_and(|version| version.value() >= SENT_SINCE)
+    lacks.is_some_and(|lacks| lacks.value() == 0)
 }

@@ -7,6 +7,7 @@ use super::listener::ConnectionInfo;
 use super::types::{MeshHost, Refusal};
 use pgaa_base::trust::Credentials;
 use pgaa_base::trust::verify::{ProvenBy, Unproven};
+use pgaa_core::cluster::versions::UPGRADE_PATHS;
 use pgaa_core::ids::NodeId;
 use pgaa_proto::v1 as wire;
 use std::sync::Arc;
@@ -45,6 +46,11 @@ impl Guard {
         let info = info.ok_or_else(|| Status::internal("the connection is unknown"))?;
         let renews = matches!(method, Some("Exchange" | "FetchKeys"));
         let caller = self.caller(info, renews)?;
+        // Its pings and records show when it has been upgraded.
+        if self.host.is_outdated(caller) && !matches!(method, Some("Exchange" | "Ping")) {
+            let text = format!("this agent is too old for the mesh. {UPGRADE_PATHS}");
+            return Err(Refusal::new("outdated", &text).into());
+        }
         extensions.insert(Caller(caller));
         Ok(())
     }

@@ -20,6 +20,7 @@ use pgaa_base::trust::{Credentials, PeerName, TokenEntry, TokenId};
 use pgaa_core::clock::pair::{Exchange, Instants};
 use pgaa_core::cluster::mesh_config::AppliedConfig;
 use pgaa_core::cluster::roster::Roster;
+use pgaa_core::cluster::versions::UPGRADE_PATHS;
 use pgaa_core::failover::home::HomeKey;
 use pgaa_core::failover::home_lease;
 use pgaa_core::ids::NodeId;
@@ -104,11 +105,9 @@ pub enum PeerError {
         /// Why.
         refusal: Refusal,
     },
-    /// The member doesn't know what it is asked.
-    #[error(
-        "{0} runs an older version that doesn't support this request; upgrade pgaa-agent there"
-    )]
-    TooOld(SocketAddr),
+    /// The member's agent is from before the previous release.
+    #[error("the agent at {0} is too old for this mesh. {UPGRADE_PATHS}")]
+    Outdated(SocketAddr),
     /// The member sent what makes no sense.
     #[error(transparent)]
     BadAnswer(#[from] BadMessage),
@@ -120,6 +119,7 @@ type Stub = MeshClient<Channel>;
 pub struct Peers {
     credentials: Arc<Credentials>,
     channels: Mutex<BTreeMap<Destination, Pooled>>,
+    outdated: Mutex<BTreeSet<NodeId>>,
 }
 
 /// The callee, its address, and the minimum proof of its identity.
@@ -138,7 +138,24 @@ impl Peers {
         Peers {
             credentials,
             channels: Mutex::new(BTreeMap::new()),
+            outdated: Mutex::default(),
         }
+    }
+
+    /// Notes whether a member's agent is too old for this one. Such a member gets only pings and records.
+    pub fn set_outdated(&self, member: NodeId, is_outdated: bool) {
+        let mut outdated = self.outdated.lock();
+        if is_outdated {
+            outdated.insert(member);
+        } else {
+            outdated.remove(&member);
+        }
+    }
+
+    /// See [`Peers::set_outdated`].
+    #[must_use]
+    pub fn is_outdated(&self, member: NodeId) -> bool {
+        self.outdated.lock().contains(&member)
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Destination, Pooled>> {
@@ -182,6 +199,9 @@ impl Peers {
         time_limit: Duration,
         call: impl AsyncFnOnce(Stub) -> Result<Response<T>, Status>,
     ) -> Result<T, PeerError> {
+        if self.is_outdated(node) {
+            return Err(PeerError::Outdated(address));
+        }
         let by = ProvenBy::Authority;
         self.call_by((node, address, by), time_limit, call).await
     }
@@ -214,7 +234,8 @@ impl Peers {
         };
         let again = request.clone();
         let call = async |mut stub: Stub| stub.exchange(request).await;
-        let reply = match self.call((node, address), CALL_TIMEOUT, call).await {
+        let to = (node, address, ProvenBy::Authority);
+        let reply = match self.call_by(to, CALL_TIMEOUT, call).await {
             // One of the two has missed that the keys were changed: it is known by its own.
             Err(error) if by_other_keys(&error) => {
                 let to = (node, address, ProvenBy::KnownKey);
@@ -378,23 +399,9 @@ impl Peers {
         question: TableCompareRequest,
     ) -> Result<CompareAnswer, PeerError> {
         let request = convert::encode_table_compare_request(table, &question);
-        self.compare_by((node, address), request).await
-    }
-
-    pub(super) async fn compare_by(
-        &self,
-        member: (NodeId, SocketAddr),
-        request: wire::CompareRequest,
-    ) -> Result<CompareAnswer, PeerError> {
         let call = async |mut stub: Stub| stub.compare_rows(request).await;
-        let reply = self.call(member, WORK_TIMEOUT, call).await;
-        // 9a1ae08 and e6dc4b3 lack some kinds of request, and read those as empty ones.
-        if let Err(PeerError::Refused { address, refusal }) = &reply
-            && convert::is_unknown_request(refusal)
-        {
-            return Err(PeerError::TooOld(*address));
-        }
-        Ok(convert::decode_compare_answer(reply?)?)
+        let reply = self.call((node, address), WORK_TIMEOUT, call).await?;
+        Ok(convert::decode_compare_answer(reply)?)
     }
 
     /// See [`super::MeshHost::check_rows`].
@@ -547,22 +554,25 @@ impl Peers {
         };
         let call = async |mut stub: Stub| stub.ping(request).await;
         Ok(self
-            .call((node, address), CALL_TIMEOUT, call)
+            .call_by((node, address, ProvenBy::Authority), CALL_TIMEOUT, call)
             .await?
             .generation)
     }
 
-    /// A ping with an envelope: see [`super::MeshHost::exchange_homes`]. An agent before 0.6.0 returns none.
+    /// A ping with an envelope: see [`super::MeshHost::exchange_homes`]. Also returns the member's generation.
     pub async fn exchange_homes(
         &self,
         to: (NodeId, SocketAddr),
         generation: u64,
         ours: &super::HomeEnvelope,
-    ) -> Result<Option<super::HomeEnvelope>, PeerError> {
+    ) -> Result<(u64, Option<super::HomeEnvelope>), PeerError> {
         let homes = Some(convert::encode_home_envelope(ours));
         let call = async |mut stub: Stub| stub.ping(wire::PingRequest { generation, homes }).await;
-        let theirs = self.call(to, CALL_TIMEOUT, call).await?.homes;
-        Ok(theirs.map(convert::decode_home_envelope).transpose()?)
+        let reply = self
+            .call_by((to.0, to.1, ProvenBy::Authority), CALL_TIMEOUT, call)
+            .await?;
+        let theirs = reply.homes.map(convert::decode_home_envelope).transpose()?;
+        Ok((reply.generation, theirs))
     }
 }
 

@@ -15,9 +15,7 @@ use pgaa_core::founding::{Hello, Request, Response};
 use pgaa_core::ids::{KeyPrint, LineageId, Name, NodeId};
 use pgaa_core::join::{JoinLeaseRequest, LeaseAnswer, StepAnswer, StepRequest};
 use pgaa_core::keyless::{Bucket, BucketQuery, CountRepair};
-use pgaa_core::rows::{
-    Content, ReadTime, Referrers, Repair, RepairOutcome, RowState, RowValues, ValuePart,
-};
+use pgaa_core::rows::{Content, ReadTime, Repair, RepairOutcome, RowState, RowValues, ValuePart};
 use pgaa_core::schema::lease;
 use pgaa_core::schema::unreplicated::Unreplicated;
 use pgaa_core::verify::{Definition, Digest, Key, ObjectName, ObjectPage, Orphans, Range, RowHash};
@@ -254,8 +252,6 @@ pub enum RowCheckRequest {
     Part((Key, u32), String, u64),
     /// Repair these rows.
     Repair(Vec<Repair>),
-    /// The rows that refer to the one with this key.
-    Referrers(Key),
     /// How many rows of all tables are still to be compared?
     Pending,
     /// This node asks for the right to decide the table's collisions.
@@ -305,8 +301,6 @@ pub enum CheckAnswer {
     Part(Option<ValuePart>),
     /// The outcomes of the repairs.
     Repaired(Vec<RepairOutcome>),
-    /// The rows that refer to it.
-    Referrers(Vec<Referrers>),
     /// The number of pending entries.
     Pending(u64),
     /// Has the asking node the right to decide?
@@ -379,6 +373,9 @@ pub struct Voucher {
 pub trait MeshHost: Send + Sync + 'static {
     /// May this node call at all, with this key? Asked on every call.
     fn admits(&self, from: NodeId, key: Option<KeyPrint>) -> Result<(), Refusal>;
+
+    /// Does this member run an agent that is too old for this one?
+    fn is_outdated(&self, member: NodeId) -> bool;
 
     /// Is a member, or a machine that may become one, known to be at this address? Connections
     /// from there have places of their own, and nothing else follows from it.
@@ -502,7 +499,7 @@ pub struct CallerWrites {
     pub home: HomeKey,
     /// `writes.mode`
     pub mode: WriteMode,
-    /// A digest of the roles that write only on the home; 0 from an older agent.
+    /// A digest of the roles that write only on the home.
     pub roles: u64,
     /// Has the caller's `[writes]` changed, and has the caller seen no term open since then?
     pub is_changing: bool,

@@ -1,5 +1,6 @@
 //! Errors of sessions, and which of them are worth a retry.
 
+use pgaa_core::cluster::versions::UPGRADE_PATHS;
 use std::time::Duration;
 use thiserror::Error;
 use tokio_postgres::error::SqlState;
@@ -74,6 +75,12 @@ pub enum SqlError {
         /// This agent's.
         known: u32,
     },
+    /// The server has not restarted since a release before the previous one.
+    #[error("PostgreSQL runs version {found} of the server module. {UPGRADE_PATHS}")]
+    ModuleTooOld {
+        /// The loaded version.
+        found: i32,
+    },
     /// The server answered something that doesn't fit.
     #[error("{what}: {found}")]
     Unexpected {
@@ -124,7 +131,9 @@ impl SqlError {
             | SqlError::Lost { .. } => true,
             SqlError::Rejected { sqlstate, .. } => is_transient_class(sqlstate),
             SqlError::Refused { sqlstate, .. } => is_transient_class(sqlstate),
-            SqlError::Unexpected { .. } | SqlError::AgentTooOld { .. } => false,
+            SqlError::Unexpected { .. }
+            | SqlError::AgentTooOld { .. }
+            | SqlError::ModuleTooOld { .. } => false,
         }
     }
 

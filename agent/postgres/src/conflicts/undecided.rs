@@ -10,9 +10,6 @@ use pgaa_core::conflicts::undecided::UndecidedConflict;
 use pgaa_core::rows::RowValues;
 use pgaa_core::verify::Key;
 
-/// Releases of 0.1 read older rows through this slot.
-const RETIRED_SLOT: &str = "pgaa_conflicts";
-
 /// A row as PostgreSQL reads it: `(5,"a ""b""",)`.
 fn row_text(columns: &[String], values: &RowValues) -> String {
     let value = |name: &String| match values.get(name) {
@@ -90,15 +87,6 @@ impl Conflicts {
             }
         };
         Ok(!written.is_empty())
-    }
-
-    /// Drops the slot of 0.1, which nobody advances any more.
-    pub async fn drop_retired_slot(&self) -> Result<(), SqlError> {
-        self.pool
-            .pooled(Purpose::Change)
-            .rows(&sql!(shared "slot_drop"), &[&RETIRED_SLOT])
-            .await?;
-        Ok(())
     }
 }
 

@@ -39,12 +39,7 @@ impl Ddl {
 
     /// Has the server loaded the module, which runs users' functions as their table's owner?
     pub async fn confines_code(&self) -> Result<bool, SqlError> {
-        let loaded = self
-            .pool
-            .pooled(Purpose::Observe)
-            .optional_row(&sql!(shared "module_loaded"), &[&crate::module::VERSION])
-            .await?;
-        Ok(loaded.is_some())
+        crate::module::is_loaded(&*self.pool.take(Purpose::Observe).await?).await
     }
 
     /// Lists ordinary roles' code that other nodes run as superuser; empty if the owners of tables are trusted. Refused

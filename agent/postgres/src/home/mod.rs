@@ -116,7 +116,7 @@ impl Home {
             succession == Succession::Incomplete,
             succession != Succession::Planned,
         );
-        // Beside older members the gap reads the highest value of each column, which takes long without an index.
+        // Beside a member without the module the gap reads the highest value of each column, which takes long without an index.
         let purpose = if is_unplanned {
             Purpose::Copy
         } else {

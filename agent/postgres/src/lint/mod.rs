@@ -157,11 +157,6 @@ const ALLOWED: &[(&str, &str, &str)] = &[
         "its values are texts",
     ),
     (
-        "referrers.sql",
-        "casts rows, which may be of any type",
-        "a count",
-    ),
-    (
         "row_queries.sql",
         "casts a, which may be of any type",
         "an array of texts",

@@ -55,7 +55,7 @@ impl ReceiverRow {
     }
 }
 
-/// Reads the receivers, by subscription; empty with a server module before 0.4.0.
+/// Reads the receivers, by subscription; empty without the server module.
 pub(crate) async fn read_receivers(
     session: &Session,
     refreshes: bool,

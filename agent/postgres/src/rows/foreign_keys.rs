@@ -4,7 +4,6 @@ use super::Rows;
 use crate::client::error::SqlError;
 use crate::client::purpose::Purpose;
 use crate::client::session::{Params, Session, column, scalar, sql};
-use pgaa_core::rows::Referrers;
 use pgaa_core::verify::{Key, Orphans, Range};
 use std::collections::BTreeSet;
 use tokio_postgres::Row;
@@ -85,28 +84,5 @@ impl Rows {
         let sql = sql!("tables_referring");
         let rows = self.pool.pooled(Purpose::Compare).rows(&sql, &[]).await?;
         rows.iter().map(|row| scalar(sql.name, row)).collect()
-    }
-
-    /// How many rows refer to the row of `table` with this key, by which foreign key.
-    pub async fn referrers(&self, table: &str, key: &Key) -> Result<Vec<Referrers>, SqlError> {
-        let session = self.pool.take(Purpose::Compare).await?;
-        let sql = sql!("referrers" of columns);
-        let mut found = Vec::new();
-        for row in session.rows(&sql, &[&table, key]).await? {
-            let query: String = column(sql.name, &row, "count_query")?;
-            let what = "looking for rows that refer to one";
-            let counted = session.query_with(what, &query, &[key]).await?;
-            let counted = counted.first().map(|row| scalar::<i64>(what, row));
-            let rows = counted.transpose()?.unwrap_or(0).unsigned_abs();
-            if rows > 0 {
-                found.push(Referrers {
-                    constraint: column(sql.name, &row, "conname")?,
-                    table: column(sql.name, &row, "child")?,
-                    rows,
-                    command: column(sql.name, &row, "remedy")?,
-                });
-            }
-        }
-        Ok(found)
     }
 }

@@ -8,7 +8,6 @@
 
 use crate::client::error::SqlError;
 use crate::client::session::{Session, Sql, sql};
-use crate::module;
 use ring::digest::{Context, SHA256};
 
 macro_rules! files {
@@ -84,7 +83,6 @@ const FILES: &[Sql] = files![
     "messages/notifications",
     "messages/large_objects",
     "extensions/jobs",
-    "upgrade/whole_database",
     "apply/resources",
     "views/requests",
     "views/queue",
@@ -94,11 +92,8 @@ const FILES: &[Sql] = files![
     "conflicts/repairs",
 ];
 
-/// Releases from this migration on have left a complete set of functions for schema changes.
-const CAPTURES_SINCE: u32 = 21;
-
-/// The files whose functions need the server module, and refuse schema changes without it. Until the server has loaded
-/// this version of it, a database keeps the set that an earlier release has left. `end_change()` fires during the
+/// The files whose functions need the server module, and refuse schema changes without it. While the server runs the module
+/// of the previous release, a database keeps that release's set. `end_change()` fires during the
 /// installation, so it is replaced before its old helpers are dropped.
 const MODULE_FILES: &[Sql] = files![
     "statement/module",
@@ -138,13 +133,8 @@ const MODULE_FILES: &[Sql] = files![
     "upkeep/own_objects",
 ];
 
-/// Installs the functions unless the database has exactly these. Must run in a transaction, which has
-/// found the database at this migration.
-pub(super) async fn install(session: &Session, found: u32) -> Result<(), SqlError> {
-    let loaded = session
-        .optional_row(&sql!(shared "module_loaded"), &[&module::VERSION])
-        .await?;
-    let keeps_earlier_set = loaded.is_none() && found >= CAPTURES_SINCE;
+/// Installs the functions unless the database has exactly these. Must run in a transaction.
+pub(super) async fn install(session: &Session, keeps_earlier_set: bool) -> Result<(), SqlError> {
     let files = [FILES, if keeps_earlier_set { &[] } else { MODULE_FILES }].concat();
     let mut source = Context::new(&SHA256);
     for file in &files {

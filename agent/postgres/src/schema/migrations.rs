@@ -69,6 +69,7 @@ pub(super) const MIGRATIONS: &[Migration] = migrations![
     "0043_evidence",
     "0044_key_hashes",
     "0045_site_homes",
+    "0046_upgraded_members",
 ];
 
 #[cfg(test)]
@@ -101,13 +102,5 @@ mod tests {
             );
         }
         assert_eq!(frozen.next(), None, "a migration was removed");
-    }
-
-    #[test]
-    fn the_core_knows_which_migrations_replicate_tables() {
-        let name = |number: u32| MIGRATIONS[number as usize - 1].script.name;
-        assert!(name(pgaa_core::plan::roles::SINCE).ends_with("_roles"));
-        assert!(name(pgaa_core::rows::incident::SINCE).ends_with("_incidents"));
-        assert!(name(pgaa_core::cluster::versions::SHARED_FORMAT).ends_with("_servers"));
     }
 }

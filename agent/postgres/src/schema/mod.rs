@@ -7,7 +7,7 @@ mod migrations;
 
 use super::client::error::SqlError;
 use super::client::pool::supported_format;
-use super::client::session::{Params, Session, Sql, scalar, sql};
+use super::client::session::{Params, Session, Sql, sql};
 use migrations::MIGRATIONS;
 
 /// The files that the queries for rows need, each by the name of its newest function. A restored copy of an old backup lacks them.
@@ -32,6 +32,7 @@ pub fn newest_migration() -> u32 {
 /// triggers at any time, and an interruption has to leave the previous version whole.
 pub(super) async fn upgrade_schema(session: &Session) -> Result<(), SqlError> {
     let found = supported_format(session, newest_migration()).await?;
+    let runs_previous = crate::module::runs_previous(session).await?;
     let (table, unfired) = (sql!("migration_table"), sql!(shared "event_triggers_off"));
     session.script(unfired.name, unfired.text).await?;
     if found == 0 {
@@ -46,11 +47,5 @@ pub(super) async fn upgrade_schema(session: &Session) -> Result<(), SqlError> {
         session.rows(&sql!("migration_record"), values).await?;
     }
     pgaa_base::failpoint::reached("migrated").await;
-    functions::install(session, found).await
-}
-
-/// Does this node wait until all members are upgraded?
-pub(super) async fn awaits_upgrade(session: &Session) -> Result<bool, SqlError> {
-    let sql = sql!("upgrade_awaited");
-    scalar(sql.name, &session.row(&sql, &[]).await?)
+    functions::install(session, found > 0 && runs_previous).await
 }

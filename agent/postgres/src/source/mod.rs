@@ -338,11 +338,6 @@ impl Source {
 
     /// One definition that a server without the module must not copy; empty if there is none.
     pub async fn code_needing_module(&self) -> Result<String, SourceError> {
-        // An agent before 656e2a8 reports all such code before the join begins.
-        let can_tell = "SELECT pg_catalog.to_regproc('pgaa.refused_code') IS NOT NULL";
-        if self.query_text(can_tell).await? != "t" {
-            return Ok(String::new());
-        }
         self.query_text(include_str!("sql/source_code.sql")).await
     }
 

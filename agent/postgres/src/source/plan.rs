@@ -34,8 +34,6 @@ pub struct CopyPlan {
     /// Statements that correct the order of inherited columns, by the OIDs of their tables.
     pub(super) column_orders: BTreeMap<String, String>,
     pub(super) tablespaces: Vec<String>,
-    pub(super) has_positions: bool,
-    pub(super) has_large_objects: bool,
 }
 
 /// The next answer as one list.
@@ -66,18 +64,9 @@ impl Source {
             begin_in_snapshot(&exported.name)
         ))
         .await?;
-        wire.send_query(sql!("source_has").text).await?;
         wire.send_query(sql!("source_changes").text).await?;
         wire.read_rows().await?;
         let snapshot = read_texts(&mut wire).await?.concat();
-        let has: Vec<bool> = read_texts(&mut wire)
-            .await?
-            .iter()
-            .map(|word| word == "t")
-            .collect();
-        let [has_steps, has_positions, has_large_objects] = has[..] else {
-            return Err(unexpected_answer(&[snapshot]));
-        };
         let mut plan = CopyPlan {
             snapshot,
             position: exported.position,
@@ -90,10 +79,8 @@ impl Source {
             views: Vec::new(),
             column_orders: BTreeMap::new(),
             tablespaces: Vec::new(),
-            has_positions,
-            has_large_objects,
         };
-        read_catalogs(&mut wire, &mut plan, has_steps).await?;
+        read_catalogs(&mut wire, &mut plan).await?;
         wire.send_query(sql!("snapshot_hold").text).await?;
         Ok(plan)
     }
@@ -113,37 +100,23 @@ impl Source {
     /// Statements that note how far the nodes have gone in each sequence by now.
     pub async fn sequence_positions(&self) -> Result<Vec<String>, SourceError> {
         let mut wire = self.connect(&[]).await?;
-        wire.send_query(sql!("source_has").text).await?;
         wire.send_query(POSITIONS).await?;
-        if read_texts(&mut wire)
-            .await?
-            .get(1)
-            .is_some_and(|word| word == "t")
-        {
-            read_texts(&mut wire).await
-        } else {
-            Ok(Vec::new())
-        }
+        read_texts(&mut wire).await
     }
 }
 
 const POSITIONS: &str = include_str!("sql/source_positions.sql");
 
-async fn read_catalogs(
-    wire: &mut Wire,
-    plan: &mut CopyPlan,
-    has_steps: bool,
-) -> Result<(), SourceError> {
+async fn read_catalogs(wire: &mut Wire, plan: &mut CopyPlan) -> Result<(), SourceError> {
     let settings = [
         include_str!("sql/source_sending.sql"),
         include_str!("sql/source_database.sql"),
     ];
     let sequences = [
-        has_steps.then_some(include_str!("sql/source_stepped_sequences.sql")),
-        plan.has_positions.then_some(POSITIONS),
-        Some(include_str!("sql/source_sequences.sql")),
+        include_str!("sql/source_stepped_sequences.sql"),
+        POSITIONS,
+        include_str!("sql/source_sequences.sql"),
     ];
-    let sequences: Vec<&str> = sequences.into_iter().flatten().collect();
     for query in [
         // The rollback releases the locks of these queries.
         "SAVEPOINT catalogs",

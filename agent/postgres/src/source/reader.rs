@@ -54,12 +54,11 @@ impl Source {
 
 impl SnapshotReader {
     /// The replicated tables, largest first, and then the large objects.
-    pub async fn tables(&mut self, plan: &CopyPlan) -> Result<Vec<SourceTable>, SourceError> {
-        let mut queries = vec![include_str!("sql/source_tables.sql")];
-        queries.extend(
-            plan.has_large_objects
-                .then_some(include_str!("sql/source_large_objects.sql")),
-        );
+    pub async fn tables(&mut self) -> Result<Vec<SourceTable>, SourceError> {
+        let queries = [
+            include_str!("sql/source_tables.sql"),
+            include_str!("sql/source_large_objects.sql"),
+        ];
         let changes = sql!("source_changes").text;
         self.wire
             .send_query(&format!("{}; {}", self.begin, queries.join(";")))

@@ -1,15 +1,12 @@
 -- Puts our own replicated tables into the replication set $1, where that is there and they are not in it.
--- Of the tables of messages only inserts are replicated, when all members have these tables. Idempotent.
+-- Of the tables of messages only inserts are replicated. Idempotent.
 SELECT pglogical.replication_set_add_table(s.set_name, c.oid)
   FROM pglogical.replication_set AS s
   JOIN pglogical.local_node AS here ON here.node_id = s.set_nodeid
   JOIN pg_catalog.pg_namespace AS n ON n.nspname = 'pgaa'
   JOIN pg_catalog.pg_class AS c ON c.relnamespace = n.oid
- CROSS JOIN pgaa.local AS l
  WHERE s.set_name = CASE WHEN c.relname IN ('heartbeat', 'home_term', 'incident', 'incident_decision', 'lease_term', 'role', 'schema_change',
                                             'schema_term', 'sequence_value', 'server', 'withdrawn_change', 'withdrawn_commit') THEN $1::name
-                         WHEN c.relname IN ('row_change', 'view_refresh') AND l.sends_row_changes
-                           OR c.relname IN ('large_object_change', 'notification') AND l.sends_whole_database THEN 'default_insert_only' END
-   AND (c.relname = 'heartbeat' OR NOT l.awaits_upgrade)
+                         WHEN c.relname IN ('large_object_change', 'notification', 'row_change', 'view_refresh') THEN 'default_insert_only' END
    AND NOT EXISTS (SELECT FROM pglogical.replication_set_table AS t
                     WHERE t.set_id = s.set_id AND t.set_reloid = c.oid)

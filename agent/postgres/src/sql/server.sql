@@ -8,5 +8,4 @@ SELECT pg_catalog.current_setting('server_version_num')::int4 AS version_num,
        END AS wal,
        (SELECT e.extversion FROM pg_catalog.pg_extension AS e WHERE e.extname = 'pglogical') AS pglogical,
        pg_catalog.to_regclass('pgaa.heartbeat') IS NOT NULL AS has_schema,
-       -- The first module with causal order.
-       coalesce(pg_catalog.current_setting('pgaa.module_version', true)::int4 >= 4, false) AS is_ordered
+       coalesce(pg_catalog.current_setting('pgaa.module_version', true), '') <> '' AS is_ordered

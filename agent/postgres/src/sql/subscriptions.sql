@@ -17,7 +17,7 @@ SELECT s.sub_name,
          WHERE y.sync_subid = s.sub_id AND y.sync_nspname IS NULL) AS status,
        EXISTS (SELECT FROM pg_catalog.pg_replication_origin AS o
                 WHERE o.roname = s.sub_slot_name::text) AS origin,
-       -- As pgaa.without_request(), which an older database lacks.
+       -- As pgaa.without_request(), which the database lacks until it is migrated.
        pg_catalog.regexp_replace(i.if_dsn, ' -c pgaa[.]stream=[0-9a-f,.]*''$', '''') AS dsn,
        -- Members rely on the position of a disabled one, so that is on disk.
        coalesce((SELECT CASE WHEN s.sub_enabled THEN t.remote_lsn ELSE pg_catalog.pg_replication_origin_progress(t.external_id, true) END

@@ -9,7 +9,7 @@ use crate::client::pool::Pool;
 use crate::client::purpose::Purpose;
 use crate::client::session::{Session, column, scalar, sql};
 use crate::ddl::sequences;
-use crate::{USER_SET, schema};
+use crate::{USER_SET, module};
 use pgaa_core::observed::{ReplicaTrigger, SequenceFacts, TableFacts};
 use pgaa_core::schema::unreplicated::{Unreplicated, UnreplicatedKind};
 use ring::digest::{Context, SHA256};
@@ -25,7 +25,6 @@ pub(crate) struct Structure {
     pub(crate) catalog: u64,
     pub(crate) schema_changes: u64,
     pub(crate) new_owners: bool,
-    pub(crate) awaits_upgrade: bool,
     pub(crate) has_rows: bool,
 }
 
@@ -39,17 +38,11 @@ pub(crate) async fn read_structure(
     in_mesh: bool,
 ) -> Result<Structure, SqlError> {
     let sql = sql!("tables");
-    let sent = if migrated {
-        read_send_modes(session).await?
-    } else {
-        SendModes::default()
-    };
-    let of_extensions = sent.whole_database && in_mesh;
     // In one snapshot: nodes that have the same changes compare their tables.
     session.begin_repeatable_read().await?;
     let snapshot = async {
         let rows = session
-            .rows(&sql, &[excluded, &sent.row_changes, &of_extensions])
+            .rows(&sql, &[excluded, &(migrated && in_mesh)])
             .await?;
         let replicated = if prepared {
             replicated_oids(session).await?
@@ -89,28 +82,10 @@ pub(crate) async fn read_structure(
         catalog: tables_digest(&tables),
         schema_changes,
         new_owners,
-        awaits_upgrade: migrated && schema::awaits_upgrade(session).await?,
-        unreplicated: unreplicated(session, excluded, sent).await?,
+        unreplicated: unreplicated(session, excluded, migrated).await?,
         replica_triggers: replica_triggers(session, excluded).await?,
         tables: tables.into(),
         has_rows,
-    })
-}
-
-/// The kinds of changes that the modules of all members can send.
-#[derive(Clone, Copy, Default)]
-struct SendModes {
-    row_changes: bool,
-    /// Large objects, and extensions' tables.
-    whole_database: bool,
-}
-
-async fn read_send_modes(session: &Session) -> Result<SendModes, SqlError> {
-    let sql = sql!("row_changes_sent");
-    let row = session.row(&sql, &[]).await?;
-    Ok(SendModes {
-        row_changes: column(sql.name, &row, "sends_row_changes")?,
-        whole_database: column(sql.name, &row, "sends_whole_database")?,
     })
 }
 
@@ -149,14 +124,13 @@ async fn plain_sequences(
 async fn unreplicated(
     session: &Session,
     excluded: &Vec<String>,
-    sent: SendModes,
+    migrated: bool,
 ) -> Result<Vec<Unreplicated>, SqlError> {
     let sql = sql!("unreplicated");
     let mut found = Vec::new();
-    let mut rows = session
-        .rows(&sql, &[excluded, &sent.row_changes, &sent.whole_database])
-        .await?;
-    if sent.whole_database {
+    let has_module = module::is_loaded(session).await?;
+    let mut rows = session.rows(&sql, &[excluded, &has_module]).await?;
+    if migrated {
         rows.extend(session.rows(&sql!("unsent_large_objects"), &[]).await?);
     }
     for row in rows {
@@ -231,10 +205,7 @@ impl Tables {
     pub async fn replicated_in_full(&self) -> Result<Vec<String>, SqlError> {
         let session = self.pool.take(Purpose::Compare).await?;
         let (sql, excluded) = (sql!("tables"), &self.pool.excluded_schemas);
-        let sent = read_send_modes(&session).await?;
-        let rows = session
-            .rows(&sql, &[excluded, &sent.row_changes, &sent.whole_database])
-            .await?;
+        let rows = session.rows(&sql, &[excluded, &true]).await?;
         let replicated = replicated_oids(&session).await?;
         let mut names = Vec::new();
         for row in &rows {
@@ -250,9 +221,7 @@ impl Tables {
     /// Lists the unreplicated objects, by kind.
     pub async fn unreplicated(&self) -> Result<Vec<Unreplicated>, SqlError> {
         let session = self.pool.take(Purpose::Observe).await?;
-        let sent = read_send_modes(&session).await?;
-        let found = unreplicated(&session, &self.pool.excluded_schemas, sent).await?;
-        Ok(found)
+        unreplicated(&session, &self.pool.excluded_schemas, true).await
     }
 
     /// Puts a table into the replication set of the user's tables; returns false when it was in

@@ -1,38 +1,22 @@
 //! Gives existing tables the module's trigger. New tables get it from `pgaa.replicate_tables()`.
 
 use super::Tables;
-use crate::OWN_SET;
 use crate::client::error::SqlError;
 use crate::client::purpose::Purpose;
 use crate::client::session::{scalar, sql};
-use pgaa_core::ids::NodeId;
-use std::collections::BTreeSet;
 
 impl Tables {
-    /// Notes whether all members can apply the messages that the module sends, and whether notifications are among them.
-    /// Returns whether tables need other triggers now.
-    pub async fn follow_modules(
-        &self,
-        members: &BTreeSet<NodeId>,
-        notifies: Option<bool>,
-    ) -> Result<bool, SqlError> {
-        let members: Vec<_> = members.iter().map(|member| member.0).collect();
+    /// Applies `cluster.notify`, and notes whether the server has the module. Returns whether the latter has changed.
+    pub async fn update_send_modes(&self, notifies: Option<bool>) -> Result<bool, SqlError> {
         let session = self.pool.take(Purpose::Change).await?;
-        session.begin().await?;
-        let changed = session
-            .optional_row(&sql!("modules_follow"), &[&members, &notifies])
-            .await?
-            .is_some();
-        if changed {
-            session
-                .rows(&sql!(shared "own_tables_into_set"), &[&OWN_SET])
-                .await?;
-        }
-        session.commit().await?;
-        if changed {
+        session
+            .rows(&sql!("notifications_set"), &[&notifies])
+            .await?;
+        let changed = session.optional_row(&sql!("module_note"), &[]).await?;
+        if changed.is_some() {
             self.pool.note_change();
         }
-        Ok(changed)
+        Ok(changed.is_some())
     }
 
     /// Reads the merge marks of copied tables. A joining node receives changes before it has filled its replication sets.
@@ -43,15 +27,10 @@ impl Tables {
 
     /// Restores the triggers and indexes of our own schema. Returns those that were missing or disabled.
     pub async fn restore_own_objects(&self) -> Result<Vec<String>, SqlError> {
-        let session = || self.pool.pooled(Purpose::Change);
-        match session().optional_row(&sql!("objects_known"), &[]).await? {
-            Some(_) => {
-                session()
-                    .generate_statements(&sql!("objects_restore"), &[])
-                    .await
-            }
-            None => Ok(Vec::new()),
-        }
+        let session = self.pool.pooled(Purpose::Change);
+        session
+            .generate_statements(&sql!("objects_restore"), &[])
+            .await
     }
 
     /// Creates or enables the trigger where that is needed, one transaction for each table. A table that stays locked

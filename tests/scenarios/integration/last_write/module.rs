@@ -10,6 +10,9 @@ use pgaa_postgres::instance::library::shipped_with;
 const TABLE: &str =
     "create table t (id int primary key, v int); insert into t values (1, 1), (2, 2)";
 
+const KEYLESS: &str = "create table own (v int); create table theirs (v int);
+    insert into own values (1); insert into theirs values (1)";
+
 const OWN_TRIGGER: &str = "
     create function negate() returns trigger language plpgsql as 'begin new.v := -new.v; return new; end';
     create trigger negate before update on t for each row execute function negate()";
@@ -62,6 +65,7 @@ fn a_node_that_loses_the_module_replicates_rows_and_says_so() -> Result<()> {
         let all @ [a, b] = cluster.each()?;
         cluster.await_assembly(ASSEMBLY_MAX)?;
         cluster.change_schema(TABLE)?;
+        cluster.change_schema(KEYLESS)?;
         cluster.eventually(seconds(20), "b requires the module", |_| {
             ensure!(b.sql("show session_preload_libraries")?.contains("pgaa.so"));
             Ok(())
@@ -78,6 +82,19 @@ fn a_node_that_loses_the_module_replicates_rows_and_says_so() -> Result<()> {
         b.refuses("alter table t add w int", "server module")?;
         a.application_sql("delete from t where id = 1")?;
         b.application_sql("update t set v = 3 where id = 2")?;
-        await_rows(cluster, &all, &[("t", "(2,3)")])
+        a.application_sql("update theirs set v = 2")?;
+        b.application_sql("update own set v = 2")?;
+        await_rows(cluster, &all, &[("t", "(2,3)")])?;
+        b.sql("alter system reset shared_preload_libraries")?;
+        b.stop_postgres()?;
+        b.start_postgres()?;
+        // b has kept the change that it couldn't apply. It never sent its own.
+        await_rows(cluster, &all, &[("theirs", "(2)")])?;
+        let reports = |_: &_| {
+            all.iter()
+                .try_for_each(|it| it.tells("table_diverged", "public.own"))
+        };
+        cluster.eventually(RECOVERY_MAX, "both report the table", reports)?;
+        await_rows(cluster, &[a], &[("own", "(1)")])
     })
 }

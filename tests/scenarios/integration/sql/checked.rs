@@ -7,7 +7,7 @@ use pgaa_harness::scenario::play;
 const ERRORS: &str = include_str!("checked.sql");
 
 /// The beginnings of errors that can't occur when the function runs.
-const FALSE_POSITIVES: [&str; 8] = [
+const FALSE_POSITIVES: [&str; 4] = [
     // The checker doesn't know the columns of these records.
     "affected_tables: record \"command\" is not assigned",
     "own_position: record \"state\" is not assigned",
@@ -15,11 +15,6 @@ const FALSE_POSITIVES: [&str; 8] = [
     "note_rewrite: pg_event_trigger_table_rewrite_oid()",
     // Only PostgreSQL 16 and later reach that statement.
     "change_grantors: column m.inherit_option",
-    // Called only where a server with an older module has kept them.
-    "confirm_lease: function pgaa.end_streams_waiting_for(",
-    "follow_change: function pgaa.note_reused_names(",
-    "follow_change: function pgaa.guard_generated(",
-    "settle_late_rows: function pgaa.send_late_rows(",
 ];
 
 /// Shows that the check finds errors.

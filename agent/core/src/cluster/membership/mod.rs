@@ -121,7 +121,7 @@ pub fn membership_voters(roster: &Roster) -> BTreeSet<NodeId> {
     roster.everyone().into_iter().filter(counts).collect()
 }
 
-/// An agent of 9a1ae08 doesn't say whether its node ever finished joining.
+/// A record that the first release has stored lacks `joined`.
 fn has_joined(record: &NodeRecord) -> bool {
     let ready = matches!(
         record.state,

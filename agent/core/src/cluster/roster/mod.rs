@@ -167,7 +167,7 @@ impl Roster {
         }
         let mut record = record.clone();
         if let Some(known) = self.record(record.node) {
-            // An agent of 9a1ae08 doesn't send its key.
+            // A record that the first release has stored lacks the key.
             record.key = record.key.or(known.key);
             let other_key = known.key.is_some() && known.key != record.key;
             let other_role = known.epoch.is_witness() != record.epoch.is_witness();
@@ -239,7 +239,7 @@ impl Roster {
         }
         // A node that has missed a key rotation may have learned of members from a stranger.
         let outdated = self.keys != other.keys;
-        // An agent before 0.3.0 passes a link on without its settings.
+        // A roster that a release before 0.3.0 has stored can have a link without its settings.
         if other.lineage.len() == self.lineage.len() && other.config.version > self.config.version {
             self.config.clone_from(&other.config);
         }

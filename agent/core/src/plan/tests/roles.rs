@@ -3,7 +3,7 @@
 use super::fixture::*;
 use crate::cluster::lifecycle::Stage;
 use crate::cluster::state::NodeState;
-use crate::plan::roles::{SINCE, are_due};
+use crate::plan::roles::are_due;
 use crate::time::Mono;
 use std::time::Duration;
 
@@ -14,10 +14,6 @@ fn due(world: &World, tried: Option<Mono>) -> bool {
 #[test]
 fn roles_travel_when_every_member_can_take_them() {
     let mut world = World::converged();
-    assert!(!due(&world, None), "older agents have no table for them");
-    for n in 1..=3 {
-        world.record_mut(n).versions.schema = SINCE;
-    }
     assert!(due(&world, None));
     world.record_mut(3).state = NodeState::Joining;
     assert!(

@@ -9,7 +9,6 @@ use anyhow::{Context, anyhow, ensure};
 use log::{debug, info};
 use pgaa_base::config::{WriteMode, WriteSettings};
 use pgaa_core::cluster::lifecycle::Stage;
-use pgaa_core::cluster::roster::Roster;
 use pgaa_core::failover::home::HomeKey;
 use pgaa_core::failover::home_lease::{self, Release};
 use std::collections::BTreeSet;
@@ -18,17 +17,6 @@ use tokio::time::sleep;
 
 /// The interval between two checks whether transactions have ended.
 const WRITERS_PERIOD: Duration = Duration::from_millis(50);
-
-/// The releases whose agents admit writes as soon as they have a new `[writes]` setting, and can't report what they have written.
-const OUTDATED: [&str; 5] = ["0.1.", "0.2.", "0.3.", "0.4.", "0.5."];
-
-/// The name of a member that runs one of the `OUTDATED` releases.
-pub fn outdated_member(roster: &Roster) -> Option<String> {
-    let is_outdated = |version: &str| OUTDATED.iter().any(|it| version.starts_with(it));
-    let mut records = roster.all_records();
-    let found = records.find(|record| is_outdated(&record.versions.agent));
-    found.map(|record| record.name.to_string())
-}
 
 /// Returns when the server enforces this agent's `[writes]`.
 pub(super) async fn apply_settings(node: &FailoverContext) {
@@ -101,12 +89,7 @@ async fn close_term(
 /// Succeeds when this node has the commits of each home that loses roles. After a change from one writer, it must also have its own ranges
 /// of the sequences.
 async fn release(node: &FailoverContext, former: &WriteSettings) -> anyhow::Result<()> {
-    let has_outdated = node
-        .cluster
-        .with_roster(outdated_member)
-        .flatten()
-        .is_some();
-    if has_outdated || !has_written(node.cluster.lifecycle().stage) {
+    if !has_written(node.cluster.lifecycle().stage) {
         return Ok(());
     }
     for key in former.leased_homes() {

@@ -374,7 +374,6 @@ impl HomeLeaseHost for LeaseHost<'_> {
             Err(PeerError::Refused { refusal, .. }) if refusal.code == OTHER_MODE => {
                 Reply::OtherMode
             }
-            Err(PeerError::Unsupported(_)) => Reply::OtherMode,
             Err(_) if remembers && self.state.has_other_mode(member) => Reply::OtherMode,
             answer => ok_or_log("a request", answer).map_or(Reply::Silent, Reply::Answered),
         };

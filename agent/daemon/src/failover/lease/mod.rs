@@ -5,7 +5,7 @@ mod host;
 mod moves;
 mod report;
 
-pub use change::{outdated_member, pending_reason};
+pub use change::pending_reason;
 pub(super) use host::{LeaseHost, may_commit_alone, site_failover};
 pub use moves::{await_backlogs, await_successors, hand_over, move_to};
 pub use report::lease_findings;

@@ -34,7 +34,7 @@ pub(super) fn in_words(node: &AgentState, obstacle: Obstacle) -> String {
             }
         }
         Obstacle::OtherMode(member) => format!(
-            "{} has another [writes] setting or an older agent, or awaits a restart",
+            "{} has another [writes] setting, or awaits a restart",
             name(member)
         ),
         Obstacle::Unfenced(member) => format!(

@@ -19,12 +19,6 @@ use pgaa_postgres::{CopyPlan, Source, SourceError, SqlError};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::time::Duration;
-use tokio::time::sleep;
-
-/// How long to wait for definitions that are as they were written.
-const DEFINITIONS_MAX: Duration = Duration::from_secs(15);
-const DEFINITIONS_PERIOD: Duration = Duration::from_millis(100);
 
 /// Statements in one transaction, whose locks are limited.
 const STATEMENTS_AT_ONCE: usize = 100;
@@ -87,23 +81,6 @@ pub fn discard_checkpoint(node: &AgentState) -> anyhow::Result<()> {
     Ok(durable::remove(&join_file(node, "dump"))?)
 }
 
-/// After a schema change generated columns have another expression on a source with a module before 0.3.0, usually for some
-/// seconds. If it stays, this node gets that one, which gives the same values.
-async fn await_definitions(node: &AgentState, server: &Source) {
-    let changed = "SELECT pg_catalog.count(*) FROM pgaa.schema_generated";
-    let begun = node.clocks.mono();
-    let in_time = || node.clocks.mono().since(begun) < DEFINITIONS_MAX;
-    // 9a1ae08 has no such table.
-    while in_time()
-        && server
-            .query_text(changed)
-            .await
-            .is_ok_and(|count| count != "0")
-    {
-        sleep(DEFINITIONS_PERIOD).await;
-    }
-}
-
 /// Without the server module this node would run users' functions as superuser.
 async fn refuse_unconfined_code(node: &JoinContext, server: &Source) -> anyhow::Result<()> {
     if node.settings.trust_table_owners || node.postgres.ddl.confines_code().await? {
@@ -150,13 +127,6 @@ pub async fn plan_copy(node: &JoinContext, source: &OtherMember) -> anyhow::Resu
         super::resync::export_database(node).await?;
     }
     node.postgres.copier.drop_user_objects().await?;
-    if node
-        .cluster
-        .with_roster(|roster| roster.record(source.node).is_some_and(|it| it.is_ordered))
-        != Some(true)
-    {
-        await_definitions(node, &server).await;
-    }
     let planned = server.plan_copy(&slot).await;
     planned.with_context(|| {
         format!(

@@ -74,11 +74,7 @@ async fn copy_round(node: &JoinContext, server: &Source, plan: &CopyPlan) -> any
     let done = node.postgres.copier.copy_steps(&plan.snapshot).await?;
     let readers = join_all((0..copy_jobs()).map(|_| server.reader(plan))).await;
     let mut readers = readers.into_iter().collect::<Result<Vec<_>, _>>()?;
-    let tables = readers
-        .first_mut()
-        .context("no reader")?
-        .tables(plan)
-        .await?;
+    let tables = readers.first_mut().context("no reader")?.tables().await?;
     let parts = table_parts(tables, &done)?;
     let queue = Mutex::new(plan_batches(&parts));
     let work = async |(worker, reader): (usize, SnapshotReader)| match node

@@ -3,7 +3,6 @@
 use crate::rows::participants::Participants;
 use futures_util::future::try_join_all;
 use pgaa_base::deadlines::TimedAttempt;
-use pgaa_core::cluster::versions::CLAIMS_FORMAT;
 use pgaa_core::deadline::Patience;
 use pgaa_core::ids::NodeId;
 use pgaa_core::rows::{Claim, Content, ORDER_MAX, ReadTime, Repair, RepairOutcome, RowState, Rows};
@@ -183,14 +182,6 @@ impl Rows for MemberRows<'_> {
         table: &str,
         claim: Claim,
     ) -> Result<bool, ComparisonFailure> {
-        let format = self
-            .participants
-            .node()
-            .cluster
-            .with_roster(|roster| Some(roster.record(of)?.versions.schema));
-        if format.flatten() < Some(CLAIMS_FORMAT) {
-            return Ok(true);
-        }
         Ok(matches!(
             self.participants
                 .check(of, table, RowCheckRequest::Claim(self.me(), claim))

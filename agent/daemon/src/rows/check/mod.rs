@@ -140,9 +140,6 @@ pub async fn answer_request(
         RowCheckRequest::Pending => {
             CheckAnswer::Pending(sql.rows.pending_count(COUNTED_MAX).await?)
         }
-        RowCheckRequest::Referrers(key) => {
-            CheckAnswer::Referrers(sql.rows.referrers(table, &key).await?)
-        }
     })
 }
 

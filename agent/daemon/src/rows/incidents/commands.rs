@@ -46,17 +46,11 @@ async fn find_incident(node: &RowsContext, id: i64) -> anyhow::Result<Incident> 
     found.with_context(|| format!("there is no undecided incident {id}: pgaa-agent conflict show"))
 }
 
-/// Fails unless a decision can reach all members.
+/// Fails unless this node is ready, and publishes its incidents, which the decision must follow.
 pub(super) async fn prepare_decision(node: &RowsContext) -> anyhow::Result<()> {
     ensure!(
         super::is_member(node),
         "this node is not ready: decide on another one"
-    );
-    let lacking = super::members_without_support(node);
-    ensure!(
-        lacking.is_empty(),
-        "upgrade pgaa-agent on {} first",
-        lacking.join(", ")
     );
     Ok(node.postgres.rows.publish_incidents().await?)
 }

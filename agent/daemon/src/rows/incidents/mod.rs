@@ -12,9 +12,7 @@ use crate::state::agent::AgentState;
 use crate::state::context::RowsContext;
 use crate::state::periodic::Job;
 use pgaa_core::cluster::lifecycle::Stage;
-use pgaa_core::cluster::versions::outdated_members;
 use pgaa_core::rows::CheckedTable;
-use pgaa_core::rows::incident::SINCE;
 use pgaa_postgres::QueuedRow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,9 +29,7 @@ const CLOSE_ORPHANS: Job = Job::every(
 /// Runs until the agent stops.
 pub async fn run(node: Arc<RowsContext>) {
     let close_orphans = || async {
-        let is_due =
-            node.rows.view().incidents.orphan > 0 && members_without_support(&node).is_empty();
-        if is_due {
+        if node.rows.view().incidents.orphan > 0 {
             orphans::close_corrected(&node).await
         } else {
             Ok(())
@@ -53,14 +49,6 @@ fn is_member(node: &AgentState) -> bool {
     *node.server.migrated() && has_incidents(node.cluster.lifecycle().stage)
 }
 
-/// The members whose streams an incident or a decision would stop.
-fn members_without_support(node: &AgentState) -> Vec<String> {
-    let names = node
-        .cluster
-        .with_roster(|roster| outdated_members(roster, node.id(), SINCE));
-    names.unwrap_or_default()
-}
-
 async fn refresh_summary(node: &RowsContext) -> anyhow::Result<()> {
     // `status` must show the incidents even if this fails.
     let settled = node.postgres.rows.settle_withdrawals().await;
@@ -71,7 +59,7 @@ async fn refresh_summary(node: &RowsContext) -> anyhow::Result<()> {
     {
         node.cluster.changed.notify_one();
     }
-    if unpublished && members_without_support(node).is_empty() {
+    if unpublished {
         node.postgres.rows.publish_incidents().await?;
     }
     Ok(settled?)

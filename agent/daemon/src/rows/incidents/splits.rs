@@ -31,8 +31,7 @@ pub(super) async fn record_splits(
             deleted.insert(from, row);
         }
     }
-    // Agents before 656e2a8 don't note where they have moved a row.
-    if deleted.is_empty() || !super::members_without_support(node).is_empty() {
+    if deleted.is_empty() {
         return Ok(());
     }
     let rows: Vec<&QueuedRow> = deleted.values().copied().collect();

@@ -31,12 +31,9 @@ fn on_transaction(event: XactEvent::Type) {
         termination::watch_termination();
         // SAFETY: a variable of this process. This transaction began before the worker's settings were pinned.
         unsafe { pg_sys::XactReadOnly = false };
+        crate::mesh::format::require_migrated();
         call_own_function(c"refuse_copy");
         connect::install();
-        if connect::own_stream().is_none() {
-            // The database may still have the functions of 0.1.
-            call_own_function(c"request_stream");
-        }
     }
     let origin = worker::remote_commit().origin;
     if origin != 0 && scope::is_mesh_process() && advances_origin() {

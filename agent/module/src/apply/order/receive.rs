@@ -54,7 +54,7 @@ fn seen_until(origin: u16) -> Option<pg_sys::TimestampTz> {
     })
 }
 
-/// How far that author had applied the origin. Modules before 0.3.0 don't say so.
+/// How far that author had applied the origin.
 pub fn seen_position(origin: u16) -> Option<u64> {
     let origin = origins::by_number(origin)?;
     with_mark(|mark| {
@@ -143,7 +143,7 @@ pub fn receive_mark(mut mark: Mark, skipped: Option<&CStr>) {
     transaction::with_current(|current| {
         (current.mark, current.is_duplicate) = (Some(mark), is_duplicate)
     });
-    // Only 0.2.0 sends these.
+    // These are only in WAL that 0.2.0 has written.
     if let Some(rows) = skipped.filter(|_| !is_duplicate) {
         let queue = own_function(c"queue_rows", &[pg_sys::TEXTOID]);
         // SAFETY: the function takes one text.

@@ -56,7 +56,7 @@ fn adapt_command(command: &mut pg_sys::AlterTableCmd) {
         AlterTableType::AT_DropColumn | AlterTableType::AT_DropConstraint => {
             command.missing_ok = true;
         }
-        // 0.4.0 sends it as it was written.
+        // WAL that 0.4.0 has written has it in this form.
         AlterTableType::AT_DetachPartitionFinalize => {
             command.subtype = AlterTableType::AT_DetachPartition
         }

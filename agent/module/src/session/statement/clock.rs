@@ -5,7 +5,7 @@ use pgrx::pg_sys::{self, SubTransactionId, TimestampTz};
 use std::cell::Cell;
 use std::ffi::CStr;
 
-/// The entry among a statement's settings. The module of 0.1 ignores it.
+/// The entry among a statement's settings.
 pub const SETTING: &CStr = c"pgaa.clock";
 
 /// The starts of the transaction and of the statement.

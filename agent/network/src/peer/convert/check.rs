@@ -7,8 +7,8 @@ use super::{
 };
 use crate::peer::types::{CheckAnswer, RowCheckRequest};
 use pgaa_core::rows::{
-    Claim, Collision, Content, ReadTime, Referrers, Repair, RepairOutcome, RightVersion, RowState,
-    RowValues, Stamp, ValuePart, Version, Winner,
+    Claim, Collision, Content, ReadTime, Repair, RepairOutcome, RightVersion, RowState, RowValues,
+    Stamp, ValuePart, Version, Winner,
 };
 use pgaa_core::verify::Key;
 use pgaa_proto::v1 as wire;
@@ -220,7 +220,6 @@ pub(in crate::peer) fn decode_row_check_request(
             )
         }
         Ask::Keyless(question) => RowCheckRequest::Keyless(keyless::decode_request(question)?),
-        Ask::Referrers(of) => RowCheckRequest::Referrers(decode_key(of)?),
         Ask::Pending(_) => RowCheckRequest::Pending,
         Ask::Claim(claim) => decode_claim(&claim)?,
     };
@@ -252,7 +251,6 @@ pub(in crate::peer) fn encode_row_check_request(
             Ask::Repair(wire::Repairs { repairs })
         }
         RowCheckRequest::Keyless(request) => Ask::Keyless(keyless::encode_request(request)),
-        RowCheckRequest::Referrers(of) => Ask::Referrers(encode_key(of)),
         RowCheckRequest::Claim(from, claim) => Ask::Claim(encode_claim(*from, *claim)),
         RowCheckRequest::Pending => Ask::Pending(wire::StepDone {}),
     };
@@ -326,7 +324,7 @@ fn encode_claim(from: pgaa_core::ids::NodeId, claim: Claim) -> wire::CollisionCl
     }
 }
 
-/// The text of a race that is an expiry. Agents up to 0.4.0 would refuse another outcome.
+/// The text of a race that is an expiry.
 const EXPIRED: &str = "expired";
 
 fn decode_repair_outcome(outcome: wire::RepairOutcome) -> Decoded<RepairOutcome> {
@@ -356,38 +354,6 @@ fn encode_repair_outcome(outcome: &RepairOutcome) -> wire::RepairOutcome {
         outcome,
         text,
         rival: conflicting,
-    }
-}
-
-fn decode_referrers(found: wire::Referrers) -> Decoded<Referrers> {
-    let wire::Referrers {
-        table,
-        constraint,
-        rows,
-        command,
-    } = found;
-    if [&table, &constraint, &command]
-        .map(String::len)
-        .iter()
-        .max()
-        > Some(&TEXT_BYTES_MAX)
-    {
-        return invalid_field("check.referrers", "has a text that is too long");
-    }
-    Ok(Referrers {
-        table,
-        constraint,
-        rows,
-        command,
-    })
-}
-
-fn encode_referrers(found: &Referrers) -> wire::Referrers {
-    wire::Referrers {
-        table: found.table.clone(),
-        constraint: found.constraint.clone(),
-        rows: found.rows,
-        command: encode_text(&found.command, TEXT_BYTES_MAX),
     }
 }
 
@@ -427,14 +393,6 @@ pub(in crate::peer) fn decode_check_answer(reply: wire::CheckReply) -> Decoded<C
         }
         Reply::Pending(count) => CheckAnswer::Pending(count),
         Reply::Claimed(is_granted) => CheckAnswer::Claimed(is_granted),
-        Reply::Referrers(wire::AllReferrers { keys }) => {
-            let keys = limit_count("check.referrers", keys)?;
-            CheckAnswer::Referrers(
-                keys.into_iter()
-                    .map(decode_referrers)
-                    .collect::<Decoded<_>>()?,
-            )
-        }
     })
 }
 
@@ -468,9 +426,6 @@ pub(in crate::peer) fn encode_check_answer(answer: &CheckAnswer) -> wire::CheckR
         }),
         CheckAnswer::Pending(count) => Reply::Pending(*count),
         CheckAnswer::Claimed(is_granted) => Reply::Claimed(*is_granted),
-        CheckAnswer::Referrers(found) => Reply::Referrers(wire::AllReferrers {
-            keys: found.iter().map(encode_referrers).collect(),
-        }),
     };
     wire::CheckReply { reply: Some(reply) }
 }

@@ -4,7 +4,7 @@ use super::{
     Decoded, TEXT_BYTES_MAX, decode_enum, decode_node, encode_node, invalid_field, limit_count,
     require_field, structure,
 };
-use crate::peer::types::{CompareAnswer, Refusal, TableCompareRequest};
+use crate::peer::types::{CompareAnswer, TableCompareRequest};
 use pgaa_core::schema::unreplicated::Unreplicated;
 use pgaa_core::verify::{Digest, Key, Orphans, Range};
 use pgaa_proto::v1 as wire;
@@ -77,15 +77,6 @@ fn encode_digest(shape: i64, digest: &Digest) -> wire::RangeDigest {
     }
 }
 
-/// The field of a question that is not known here.
-const ASK: &str = "compare.ask";
-
-/// Does a member refuse a question because it knows no such question?
-pub(in crate::peer) fn is_unknown_request(refusal: &Refusal) -> bool {
-    let missing = format!("{ASK} is missing");
-    refusal.code == "malformed" && refusal.message.contains(&missing)
-}
-
 /// A question about rows.
 pub(in crate::peer) fn decode_table_compare_request(
     request: wire::CompareRequest,
@@ -93,7 +84,7 @@ pub(in crate::peer) fn decode_table_compare_request(
     if request.table.len() > TABLE_BYTES_MAX {
         return invalid_field("compare.table", "is too long");
     }
-    let question = match require_field(ASK, request.ask)? {
+    let question = match require_field("compare.ask", request.ask)? {
         Ask::Digest(requested) => TableCompareRequest::Digest(decode_range(requested)?),
         Ask::Rows(requested) => TableCompareRequest::Rows(decode_range(requested)?),
         Ask::Bound(wire::BoundAsk { range: asked, step }) => {

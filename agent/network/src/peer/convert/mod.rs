@@ -26,7 +26,7 @@ pub(super) use check::{
 };
 pub(super) use compare::{
     decode_compare_answer, decode_table_compare_request, encode_compare_answer,
-    encode_table_compare_request, is_unknown_request,
+    encode_table_compare_request,
 };
 pub(super) use config::{
     decode_applied_config, decode_config_request, encode_applied_config, encode_config_request,

@@ -7,7 +7,6 @@ use pgaa_core::cluster::membership::{MemberBallot, MemberChange, VoteRequest};
 use pgaa_core::ids::LineageId;
 use pgaa_core::rows::{Content, Repair, RepairOutcome, RightVersion, RowValues, ValuePart};
 use pgaa_core::verify::{Definition, Digest, ObjectName, Range};
-use pgaa_proto::v1 as wire;
 use std::time::Duration;
 
 async fn refusal_code(peers: &Peers, to: &Agent) -> String {
@@ -303,13 +302,6 @@ async fn questions_about_structure_keep_every_field_and_unknown_ones_are_told_ap
         matches!(refused, Err(PeerError::Refused { .. })),
         "{refused:?}"
     );
-    // A kind of question that comes after this version is read as none.
-    let unknown = wire::CompareRequest {
-        table: String::new(),
-        ask: None,
-    };
-    let refused = peers.compare_by((one.node, one.address), unknown).await;
-    assert!(matches!(refused, Err(PeerError::TooOld(_))), "{refused:?}");
 }
 
 #[tokio::test]
@@ -377,11 +369,6 @@ async fn what_is_said_of_rows_and_done_to_them_keeps_every_field() {
     let blocked = RepairOutcome::Blocked(key.clone());
     let expected = vec![refused, RepairOutcome::Done, blocked, RepairOutcome::Raced];
     assert_eq!(repaired, CheckAnswer::Repaired(expected));
-    let plain = vec!["a b".to_owned(), "\u{e9}".to_owned()];
-    let referring = asked(RowCheckRequest::Referrers(plain.clone()))
-        .await
-        .unwrap();
-    assert_eq!(referring, CheckAnswer::Referrers(vec![referrers(&plain)]));
     let nameless = asked(RowCheckRequest::States(vec![Vec::new()])).await;
     assert!(nameless.is_err(), "a key without columns");
 }

@@ -19,7 +19,7 @@ use pgaa_core::join::{
     StepRequest,
 };
 use pgaa_core::rows::{
-    Content, ReadTime, Referrers, Repair, RepairOutcome, RowState, Stamp, ValuePart, Version,
+    Content, ReadTime, Repair, RepairOutcome, RowState, Stamp, ValuePart, Version,
 };
 use pgaa_core::schema::unreplicated::{Unreplicated, UnreplicatedKind};
 use pgaa_core::time::Wall;
@@ -158,6 +158,10 @@ fn unreplicated() -> Vec<Unreplicated> {
 
 #[tonic::async_trait]
 impl MeshHost for Host {
+    fn is_outdated(&self, _member: NodeId) -> bool {
+        false
+    }
+
     fn admits(&self, from: NodeId, _key: Option<KeyPrint>) -> Result<(), Refusal> {
         if self.removed.lock().unwrap().contains(&from) {
             return Err(Refusal::new("removed", "this node was forgotten"));
@@ -382,7 +386,6 @@ impl MeshHost for Host {
             RowCheckRequest::Keyless(_) => CheckAnswer::Keyless(Default::default()),
             RowCheckRequest::Claim(..) => CheckAnswer::Claimed(true),
             RowCheckRequest::Pending => CheckAnswer::Pending(7),
-            RowCheckRequest::Referrers(key) => CheckAnswer::Referrers(vec![referrers(&key)]),
         })
     }
 
@@ -485,15 +488,6 @@ fn orphans(keys: impl Iterator<Item = Key>) -> Orphans {
         table: "t".to_owned(),
         parent: "p".to_owned(),
         keys: keys.collect(),
-    }
-}
-
-fn referrers(key: &Key) -> Referrers {
-    Referrers {
-        table: "public.child".to_owned(),
-        constraint: "fkey".to_owned(),
-        rows: u64::MAX,
-        command: key.join(" "),
     }
 }
 

@@ -1,7 +1,5 @@
 -- Writes what lets ordinary roles define again what they like, and sends their schema changes nowhere: no other node
 -- runs them any more.
-SELECT 'SELECT pgaa.restore_generated()' WHERE pg_catalog.to_regproc('pgaa.restore_generated') IS NOT NULL
-UNION ALL
 SELECT pg_catalog.format('ALTER EXTENSION pglogical DROP EVENT TRIGGER %I', t.evtname)
   FROM pg_catalog.pg_event_trigger AS t
   JOIN pg_catalog.pg_depend AS d ON d.classid = 'pg_catalog.pg_event_trigger'::regclass AND d.objid = t.oid

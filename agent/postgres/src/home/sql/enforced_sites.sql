@@ -3,5 +3,5 @@
 SELECT coalesce(pg_catalog.current_setting('pgaa.home_database', true) = pg_catalog.current_database()
                 AND s.roles <> '' AND s.roles = coalesce($1::text, s.roles)
                 AND ($1::text IS NULL OR pg_catalog.current_setting('pgaa.home_roles', true) = $2::text), false)
-       AND pg_catalog.current_setting('pgaa.module_version', true) NOT IN ('', '1', '2', '3', '4', '5', '6', '7')
+       AND pg_catalog.current_setting('pgaa.module_version', true) <> ''
   FROM pg_catalog.current_setting('pgaa.site_roles', true) AS s(roles)

@@ -1,4 +1,3 @@
 -- Returns a row if this node has a large object that is replicated. Reads only.
-SELECT true FROM pgaa.local AS l
- WHERE l.sends_whole_database AND EXISTS (SELECT FROM pg_catalog.pg_largeobject_metadata AS m
-                                           WHERE NOT EXISTS (SELECT FROM pgaa.unsent_large_object AS u WHERE u.object = m.oid))
+SELECT true WHERE EXISTS (SELECT FROM pg_catalog.pg_largeobject_metadata AS m
+                           WHERE NOT EXISTS (SELECT FROM pgaa.unsent_large_object AS u WHERE u.object = m.oid))

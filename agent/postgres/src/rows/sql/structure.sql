@@ -446,7 +446,7 @@ WITH spaces AS (
 )
 SELECT s.kind, s.name,
        pg_catalog.hashtextextended(s.definition, 0) AS first_hash, pg_catalog.hashtextextended(s.definition, 1) AS second_hash,
-       -- A domain's typdefault depends on the search path of its creator. The hashes keep it, as those of older agents do.
+       -- A domain's typdefault depends on the search path of its creator. The hashes keep it, because all members must compute the same ones.
        CASE WHEN $3::text[] IS NOT NULL THEN pg_catalog.left(coalesce((
                 SELECT pg_catalog.replace(s.definition, 'DEFAULT ' || y.typdefault,
                                           'DEFAULT ' || pg_catalog.pg_get_expr(y.typdefaultbin, 0))

@@ -147,7 +147,7 @@
            pg_catalog.string_agg(s.listed, ', ' ORDER BY s.attname) FILTER (WHERE NOT s.is_generated) AS listed,
            -- Only the server module can store a given value in a generated column.
            pg_catalog.bool_or(s.is_generated)
-               AND coalesce(pg_catalog.current_setting('pgaa.module_version', true), '') NOT IN ('', '1', '2', '3', '4', '5') AS by_module,
+               AND coalesce(pg_catalog.current_setting('pgaa.module_version', true), '') <> '' AS by_module,
            pg_catalog.string_agg(pg_catalog.format('%I = %s', s.attname, s.repaired), ', '
                ORDER BY s.attname) FILTER (WHERE s.attidentity <> 'a' AND NOT s.is_generated AND NOT EXISTS (
                    SELECT FROM pg_catalog.pg_index AS x

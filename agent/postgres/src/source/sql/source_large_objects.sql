@@ -9,4 +9,4 @@ SELECT t.name, pg_catalog.pg_table_size(t.catalog::regclass), NULL,
                 'l.oid, ''c''::"char", pgaa.describe_large_object(l.oid)'),
                ('pg_catalog.pg_largeobject', '(loid, pageno, data)', 'pg_catalog.pg_largeobject', 'loid', 'l.loid, l.pageno, l.data'))
            AS t(name, columns, catalog, key, list)
- WHERE (SELECT l.sends_whole_database FROM pgaa.local AS l) AND EXISTS (SELECT FROM pg_catalog.pg_largeobject_metadata)
+ WHERE EXISTS (SELECT FROM pg_catalog.pg_largeobject_metadata)

@@ -1,8 +1,8 @@
 -- The user's tables with a digest of their structure that can be compared between nodes: columns
 -- by name (pglogical matches them by name), the primary key in its order, the replica identity.
--- Left out: our and pglogical's own schemas, those of $1, work tables of pg_repack, tables of extensions (with $3 except
+-- Left out: our and pglogical's own schemas, those of $1, work tables of pg_repack, tables of extensions (with $2 except
 -- their configuration tables), and partitioned parents, which hold no rows (their partitions are listed). Then: can its updates and deletes be sent, and can it
--- be replicated at all? Is it an extension's? $2: do all members have the server module? Reads only.
+-- be replicated at all? Is it an extension's? Reads only.
 SELECT c.oid,
        pg_catalog.format('%I.%I', n.nspname, c.relname) AS name,
        ('x' || pg_catalog.encode(pg_catalog.substring(pg_catalog.sha256(pg_catalog.convert_to(
@@ -10,7 +10,7 @@ SELECT c.oid,
                || E'\x1d' || c.relreplident::text,
            'UTF8')), 1, 8), 'hex'))::bit(64)::int8 AS structure,
        pk.columns IS NOT NULL AND c.relreplident IN ('d', 'i') OR sent.by_trigger AS sends_changes,
-       c.relpersistence = 'p' AND (c.relreplident IN ('d', 'i') OR $2::boolean) AS replicable,
+       c.relpersistence = 'p' AS replicable,
        x.oid IS NOT NULL AS of_extension
   FROM pg_catalog.pg_class AS c
   JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace
@@ -45,5 +45,5 @@ SELECT c.oid,
    AND n.nspname NOT IN ('information_schema', 'pglogical', 'pgaa')
    AND (n.nspname <> 'repack' OR NOT EXISTS (SELECT FROM pg_catalog.pg_extension AS r WHERE r.extname = 'pg_repack'))
    AND n.nspname <> ALL ($1::text[])
-   AND (x.oid IS NULL OR $3::boolean AND c.oid = ANY (x.extconfig))
+   AND (x.oid IS NULL OR $2::boolean AND c.oid = ANY (x.extconfig))
  ORDER BY 2

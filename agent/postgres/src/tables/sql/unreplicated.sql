@@ -1,13 +1,11 @@
 -- What the database holds and pglogical doesn't replicate, by kind: how many there are, and the
 -- names of the first 20. $1 has the schemas that the operator has excluded. Left out: temporary
 -- objects, our and pglogical's own schemas, and sequences that are an extension's or have a range of
--- values for each node: nobody misses anything there. Large objects have no names, and are counted up
--- to 1,001: there may be millions. $2: do all members have the server module? $3: one that sends large objects and extensions'
--- tables? Earlier agents can't read the kinds that depend on it. Reads only.
+-- values for each node: nobody misses anything there. $2: has the server loaded the module? Reads only.
 SELECT found.kind, pg_catalog.count(*) AS count,
        (pg_catalog.array_agg(found.name ORDER BY found.name))[1:20] AS names
   FROM (SELECT CASE
-                 WHEN x.oid IS NOT NULL AND (c.relkind <> 'r' OR NOT $3::boolean) THEN NULL
+                 WHEN x.oid IS NOT NULL AND c.relkind <> 'r' THEN NULL
                  WHEN x.oid IS NOT NULL AND (c.oid = ANY (x.extconfig)) IS NOT TRUE THEN 'extension_table'
                  WHEN n.nspname = ANY ($1::text[]) THEN 'excluded'
                  WHEN c.relkind = 'f' THEN 'foreign_table'
@@ -39,18 +37,14 @@ SELECT found.kind, pg_catalog.count(*) AS count,
  WHERE found.kind IS NOT NULL
  GROUP BY found.kind
  UNION ALL
-SELECT 'large_object', pg_catalog.count(*), '{}'
-  FROM (SELECT FROM pg_catalog.pg_largeobject_metadata WHERE NOT $3::boolean LIMIT 1001) AS l
-HAVING pg_catalog.count(*) > 0
- UNION ALL
 SELECT 'database', pg_catalog.count(*), (pg_catalog.array_agg(pg_catalog.quote_ident(d.datname) ORDER BY d.datname))[1:20]
   FROM pg_catalog.pg_database AS d
- WHERE $3::boolean AND NOT d.datistemplate AND d.datname NOT IN ('postgres', pg_catalog.current_database())
+ WHERE NOT d.datistemplate AND d.datname NOT IN ('postgres', pg_catalog.current_database())
 HAVING pg_catalog.count(*) > 0
  UNION ALL
 SELECT 'subscription', pg_catalog.count(*), (pg_catalog.array_agg(pg_catalog.quote_ident(s.subname) ORDER BY s.subname))[1:20]
   FROM pg_catalog.pg_subscription AS s
  WHERE s.subdbid = (SELECT d.oid FROM pg_catalog.pg_database AS d WHERE d.datname = pg_catalog.current_database())
-   -- Later modules pass their rows on.
-   AND coalesce(pg_catalog.current_setting('pgaa.module_version', true), '') IN ('', '1', '2', '3')
+   -- The module passes their rows on.
+   AND NOT $2::boolean
 HAVING pg_catalog.count(*) > 0

@@ -489,7 +489,6 @@ fn rows(note: &mut impl FnMut(&str, Vec<u8>)) {
         RowCheckRequest::Values(vec![(key.clone(), 901)]),
         RowCheckRequest::Part((key.clone(), 901), "note".to_owned(), 1_000),
         RowCheckRequest::Repair(vec![repair]),
-        RowCheckRequest::Referrers(key.clone()),
     ] {
         note(
             "rows",

@@ -68,7 +68,7 @@ BEGIN
     BEGIN
         PERFORM pgaa.truncate_tables(nullif(emptied, '{}'));
     EXCEPTION WHEN OTHERS OR assert_failure THEN
-        -- With an older module the functions that follow may be missing.
+        -- The functions that follow need the module.
         IF pgaa.applied_commit_us() IS NULL THEN
             RAISE;
         ELSIF pgaa.is_transient(SQLSTATE) THEN

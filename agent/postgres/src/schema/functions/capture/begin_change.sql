@@ -56,7 +56,7 @@ BEGIN
     PERFORM pgaa.refuse_on_newer_server();
     IF EXISTS (SELECT FROM pgaa.invalid_index) THEN
         PERFORM pgaa.publish_index_states(false) WHERE NOT facts ? 'concurrently';
-        -- Up to 0.4.0 the agent has dropped a failed unique index, so scripts may simply create it again.
+        -- A script may simply create a unique index again whose concurrent build has failed.
         PERFORM pgaa.drop_invalid_index(n.index) FROM pgaa.noted_indexes() AS n
           WHERE tag = 'CREATE INDEX' AND n.is_unique AND facts -> 'defines' ? n.name::text AND n.relation = pgaa.target_of(facts)
             AND pgaa.is_owned_by_author(facts, n.relation);

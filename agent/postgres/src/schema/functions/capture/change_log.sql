@@ -41,7 +41,6 @@ BEGIN
     SELECT c.node, own_number, c.term, c.after, c.known, c.ordinal,
            author, pgaa.rights_of(author, 'USAGE'), tag, statement, settings, coalesce(rewritten, '{}'),
            (SELECT coalesce(pg_catalog.jsonb_object_agg(h.node, h.sent_at), '{}') FROM pgaa.heartbeat AS h)
-           -- Not a column: older members could not apply the row.
            || CASE WHEN steps IS NULL THEN '{}' ELSE pg_catalog.jsonb_build_object('steps', steps) END
       FROM pgaa.schema_commit AS c;
     IF NOT FOUND THEN

@@ -61,8 +61,8 @@ BEGIN
             PERFORM pgaa.follow_change(tag, relations, found.created, author::int4);
             PERFORM pg_catalog.set_config('pgaa.author', author, true);
         END IF;
-        -- A member with an older module neither marks late rows nor carries them over.
-        IF tag <> 'CREATE INDEX' AND pgaa.has_older_module() THEN
+        -- A member without the module neither marks late rows nor carries them over.
+        IF tag <> 'CREATE INDEX' AND pgaa.lacks_module() THEN
             PERFORM pgaa.compare_whole(pgaa.name_of(r.oid)) FROM pg_catalog.unnest(relations) AS r(oid);
         END IF;
     ELSIF NOT applied AND (pgaa.names_no_objects(tag) OR found.permanent > 0) THEN

@@ -29,9 +29,7 @@ BEGIN
             RETURN;
         END IF;
         PERFORM pgaa.refuse_while_joining(tag, NULL);
-        -- 0.4.0 would run the whole statement.
-        is_sent := NOT EXISTS (SELECT FROM pgaa.server AS s JOIN pgaa.local AS l ON s.node = ANY (l.members)
-                                WHERE coalesce(s.extensions -> 'pgaa module' ->> 0, '') ~ '^[0-6]?$');
+        is_sent := true;
     ELSIF pg_catalog.current_setting('pgaa.leaves_unbuilt', true) IS DISTINCT FROM 'on' THEN
         RETURN;
     END IF;

@@ -19,27 +19,12 @@ CREATE OR REPLACE FUNCTION pgaa.follow_change(tag text, relations oid[], created
     LANGUAGE plpgsql AS $function$
 DECLARE
     sequence record;
-    new record;
 BEGIN
     PERFORM pgaa.replicate_tables(relations);
-    SELECT pg_catalog.bool_or(pg_catalog.age(t.xmin) <= 0) AS tables,
-           pg_catalog.bool_or(x.indisprimary AND pg_catalog.age(x.xmin) <= 0) AS keys
-      INTO new
-      FROM pg_catalog.pg_class AS c
-      JOIN pg_catalog.pg_type AS t ON t.oid = c.reltype
-      LEFT JOIN pg_catalog.pg_index AS x ON x.indrelid = c.oid
-     WHERE c.oid = ANY (relations);
-    IF new.keys THEN
+    IF EXISTS (SELECT FROM pg_catalog.pg_index AS x WHERE x.indrelid = ANY (relations) AND x.indisprimary AND pg_catalog.age(x.xmin) <= 0) THEN
         PERFORM pgaa.replace_keys(relations);
     END IF;
     PERFORM pgaa.guard_deferrable(relations);
-    -- A server with an older module has kept these functions of its release, and needs them against late rows.
-    IF new.tables AND pg_catalog.to_regproc('pgaa.guard_names') IS NOT NULL THEN
-        PERFORM pgaa.note_reused_names(tag, relations), pgaa.guard_names(relations);
-    END IF;
-    IF pg_catalog.to_regproc('pgaa.guard_generated') IS NOT NULL THEN
-        PERFORM pgaa.guard_generated(relations);
-    END IF;
     FOR sequence IN
         -- An existing one has no range yet, or lost it to lift_limits(). ALTER SEQUENCE writes its other rows anew.
         SELECT s.seqrelid,

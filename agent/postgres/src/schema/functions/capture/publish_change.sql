@@ -76,7 +76,7 @@ BEGIN
                                     pgaa.remembered('replaced')) <> '' THEN
         PERFORM pgaa.publish_values(author, settings);
     END IF;
-    -- Beside 0.4.0 the first commit isn't sent.
+    -- The other nodes lack the constraint if the first commit of the detach was never sent.
     IF facts ? 'detaches' AND facts ?| '{concurrently, finalizes}'
        AND NOT EXISTS (SELECT FROM pgaa.schema_change AS c WHERE c.statement = (SELECT pgaa.first_step_text(facts))) THEN
         PERFORM pgaa.record_change(author, settings, tag, c.statement, NULL)

@@ -34,8 +34,7 @@ BEGIN
                     WHEN EXISTS (SELECT FROM pg_catalog.pg_index AS x
                                   WHERE x.indrelid = c.oid AND x.indisprimary AND x.indimmediate AND NOT x.indisexclusion
                                     -- Another index would leave the key out of deletes, and can be dropped.
-                                    AND (c.relreplident = 'd' OR c.relreplident = 'i' AND (
-                                         x.indisreplident OR NOT l.sends_row_changes)))
+                                    AND (c.relreplident = 'd' OR c.relreplident = 'i' AND x.indisreplident))
                          AND NOT pgaa.is_merged(c.oid)
                     THEN 'default' ELSE 'default_insert_only' END AS wanted
           FROM pg_catalog.pg_class AS c

@@ -28,28 +28,7 @@ BEGIN
               JOIN pg_catalog.pg_available_extensions() AS a ON a.name = v.name
              GROUP BY v.name
              UNION ALL
-            -- Not a column: older members could not apply the row.
             SELECT 'pgaa module', pg_catalog.jsonb_build_array(module)) AS e;
-END
-$function$;
-
--- Does a member run a server module of an earlier release, or none?
-CREATE OR REPLACE FUNCTION pgaa.has_older_module() RETURNS boolean LANGUAGE plpgsql STABLE AS $function$
-BEGIN
-    RETURN EXISTS (SELECT FROM pgaa.server AS s, pgaa.local AS l
-                    WHERE s.node = ANY (l.members) AND coalesce(s.extensions -> 'pgaa module' ->> 0, '') IN ('', '1', '2', '3'));
-END
-$function$;
-
--- The lowest version of the members' server modules; 0 if one has none, or hasn't published it. The module also calls this
--- within users' functions.
-CREATE OR REPLACE FUNCTION pgaa.oldest_module() RETURNS int4
-    LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
-BEGIN
-    RETURN (SELECT pg_catalog.min(coalesce(nullif(s.extensions -> 'pgaa module' ->> 0, '')::int4, 0))
-              FROM pgaa.local AS l
-             CROSS JOIN LATERAL pg_catalog.unnest(l.members || l.node) AS m(node)
-              LEFT JOIN pgaa.server AS s ON s.node = m.node);
 END
 $function$;
 

@@ -4,11 +4,6 @@
 CREATE OR REPLACE FUNCTION pgaa.write_repair(relation oid, key jsonb, fields jsonb) RETURNS boolean
     LANGUAGE plpgsql AS $function$
 BEGIN
-    -- An earlier agent sends no generated values, so they are null here. The module computes those that are missing.
-    IF pgaa.oldest_module() < 6 THEN
-        fields := fields - ARRAY(SELECT a.attname::text FROM pg_catalog.pg_attribute AS a
-                                  WHERE a.attrelid = relation AND a.attgenerated <> '' AND fields ->> a.attname::text IS NULL);
-    END IF;
     RETURN pgaa.apply_row_change(relation, pgaa.row_text(key), pgaa.row_text(fields), NULL);
 END
 $function$;

@@ -12,7 +12,7 @@ DECLARE
     query text;
     print text[];
 BEGIN
-    UPDATE pgaa.local AS l SET jobs_follow_home = NOT l.jobs_follow_home WHERE l.jobs_follow_home <> (is_member AND l.sends_whole_database);
+    UPDATE pgaa.local AS l SET jobs_follow_home = NOT l.jobs_follow_home WHERE l.jobs_follow_home <> is_member;
     IF pg_catalog.current_setting('shared_preload_libraries') !~ 'pg_cron|pg_partman_bgw' THEN
         RETURN NULL;
     END IF;

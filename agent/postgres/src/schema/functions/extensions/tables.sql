@@ -4,7 +4,7 @@ CREATE OR REPLACE FUNCTION pgaa.configuration_tables() RETURNS oid[] LANGUAGE pl
 BEGIN
     RETURN ARRAY(SELECT c.oid FROM pg_catalog.pg_extension AS e
                    JOIN pg_catalog.pg_class AS c ON c.oid = ANY (e.extconfig) AND c.relkind = 'r'
-                  WHERE e.extname <> 'pglogical' AND (SELECT l.sends_whole_database FROM pgaa.local AS l));
+                  WHERE e.extname <> 'pglogical');
 END
 $function$;
 

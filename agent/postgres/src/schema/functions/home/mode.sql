@@ -23,19 +23,19 @@ BEGIN
 END
 $function$;
 
--- Has a term begun, and not ended? Before the first one, other nodes may still write in their ranges. Older members record no terms.
+-- Has a term begun, and not ended? Before the first one, other nodes may still write in their ranges. Without the module on all members, no term is recorded.
 -- The answer holds until the transaction ends.
 CREATE OR REPLACE FUNCTION pgaa.may_lift_ranges() RETURNS boolean LANGUAGE plpgsql AS $function$
 BEGIN
     LOCK pgaa.home_term IN ROW SHARE MODE;
-    RETURN pgaa.has_one_writer() AND coalesce(pgaa.latest_term_node() >= 0, pgaa.has_older_module());
+    RETURN pgaa.has_one_writer() AND coalesce(pgaa.latest_term_node() >= 0, pgaa.lacks_module());
 END
 $function$;
 
 -- Does each node have its ranges again, or still?
 CREATE OR REPLACE FUNCTION pgaa.has_divided_sequences() RETURNS boolean LANGUAGE plpgsql STABLE AS $function$
 BEGIN
-    RETURN coalesce(pgaa.latest_term_node() = -2, NOT pgaa.has_older_module());
+    RETURN coalesce(pgaa.latest_term_node() = -2, NOT pgaa.lacks_module());
 END
 $function$;
 

@@ -34,7 +34,7 @@ END
 $function$;
 
 -- Does what a commit does, without a transaction ID: writes a WAL record, flushes it, and waits briefly for its copies. Returns a Sample:
--- see docs/design/sick-nodes.md. `with_usage` asks for is_busy() even if the commit is fast. Agents of 0.5.0 expect the last element.
+-- see docs/design/sick-nodes.md. `with_usage` asks for is_busy() even if the commit is fast. The last element is unused.
 CREATE OR REPLACE FUNCTION pgaa.probe_commit(with_usage boolean) RETURNS json LANGUAGE plpgsql AS $function$
 DECLARE
     began timestamptz := pg_catalog.clock_timestamp();
@@ -43,8 +43,8 @@ DECLARE
     total_s float8;
     is_copied boolean;
 BEGIN
-    -- The modules up to 0.4.0's would show the message to applications' slots.
-    IF pg_catalog.current_setting('pgaa.module_version', true) NOT IN ('', '1', '2', '3', '4', '5', '6') THEN
+    -- The module hides the message from applications' slots.
+    IF pgaa.has_module() THEN
         written := pg_catalog.pg_logical_emit_message(false, 'pgaa.probe', '');
     END IF;
     written := least(written, pgaa.flush_wal());

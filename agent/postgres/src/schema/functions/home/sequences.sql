@@ -94,8 +94,8 @@ BEGIN
             one.values := one.values || ARRAY(SELECT p.given FROM pgaa.sequence_position AS p
                                                WHERE p.sequence = own.seqrelid AND p.is_current AND p.given BETWEEN own.seqmin AND own.seqmax
                                                  AND (p.first IS NOT NULL OR NOT pgaa.is_range(p.low, p.high)));
-            -- A server with an older module sends no positions.
-            IF pgaa.has_older_module() AND own.seqincrement > 0 AND NOT own.seqcycle THEN
+            -- A server without the module sends no positions.
+            IF pgaa.lacks_module() AND own.seqincrement > 0 AND NOT own.seqcycle THEN
                 one.values := one.values || pgaa.highest_value(own.seqrelid, own.seqmin, own.seqmax);
             END IF;
         END IF;

@@ -14,12 +14,12 @@ BEGIN
 END
 $function$;
 
--- A new home calls it before it takes writes. `silent` are the servers that gave its election no position. Older members lack the table.
+-- A new home calls it before it takes writes. `silent` are the servers that gave its election no position.
 CREATE OR REPLACE FUNCTION pgaa.record_term(home int8, term int8, former int8, silent int8[], is_forced boolean) RETURNS void
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 #variable_conflict use_variable
 BEGIN
-    IF home = 0 AND NOT (pgaa.has_one_writer() AND pgaa.oldest_module() >= 8) THEN
+    IF home = 0 AND (NOT pgaa.has_one_writer() OR pgaa.lacks_module()) THEN
         RETURN;
     END IF;
     PERFORM pgaa.lock_home(home);

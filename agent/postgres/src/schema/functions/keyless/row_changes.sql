@@ -11,7 +11,7 @@ BEGIN
 END
 $function$;
 
--- A module of an earlier release replaces it.
+-- Lets the change pass to store_row_change().
 CREATE OR REPLACE FUNCTION pgaa.receive_row_change() RETURNS trigger LANGUAGE plpgsql AS $function$
 BEGIN
     RETURN NEW;
@@ -48,9 +48,9 @@ SELECT pg_catalog.array_agg(p.part ORDER BY c.key, p.place)
  CROSS JOIN LATERAL (VALUES (1, c.key), (2, c.value)) AS p(place, part)
 $function$;
 
--- Has this server loaded such a module?
-CREATE OR REPLACE FUNCTION pgaa.applies_row_changes() RETURNS boolean LANGUAGE sql STABLE AS $function$
-SELECT EXISTS (SELECT FROM pg_catalog.pg_settings AS s WHERE s.name = 'pgaa.module_version' AND s.setting <> '1')
+-- Has this server loaded the module? Without it any role can make up the setting, but then that is hidden.
+CREATE OR REPLACE FUNCTION pgaa.has_module() RETURNS boolean LANGUAGE sql STABLE AS $function$
+SELECT coalesce('NO_SHOW_ALL' <> ALL (pg_catalog.pg_settings_get_flags('pgaa.module_version')), false)
 $function$;
 
 -- Queues a table for a comparison without repairs. It keeps a worse state that it has.
@@ -62,24 +62,18 @@ INSERT INTO pgaa.unverified_table AS u (relation, state) VALUES (marked, new_sta
  WHERE u.state <> 'differs' OR new_state <> 'differs'
 $function$;
 
--- Notes whether all members can apply row changes; while that is unknown nothing changes. Returns whether it is news.
-CREATE OR REPLACE FUNCTION pgaa.follow_modules(all_members uuid[]) RETURNS boolean
-    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
-DECLARE
-    able boolean := pgaa.applies_row_changes() AND true = ALL (
-        SELECT CASE WHEN s.node IS NOT NULL THEN coalesce(s.extensions -> 'pgaa module' ->> 0, '') NOT IN ('', '1') END
-          FROM pgaa.local AS l
-          JOIN pg_catalog.unnest(all_members) AS m(node) ON m.node <> l.node
-          LEFT JOIN pgaa.server AS s ON s.node = m.node);
+-- Notes whether this server sends row changes, which takes the module. When it begins to, its tables without a key may
+-- differ from those of other nodes. Returns whether it is news.
+CREATE OR REPLACE FUNCTION pgaa.note_module() RETURNS boolean LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
-    UPDATE pgaa.local AS l SET sends_row_changes = able WHERE l.sends_row_changes <> able AND NOT l.awaits_upgrade;
+    UPDATE pgaa.local AS l SET sends_row_changes = pgaa.has_module() WHERE l.sends_row_changes <> pgaa.has_module();
     IF NOT FOUND THEN
         RETURN false;
     END IF;
     PERFORM pgaa.mark_unverified(c.oid, 'unsent')
        FROM pgaa.replicable_tables() AS t(relation)
        JOIN pg_catalog.pg_class AS c ON c.oid = t.relation
-      WHERE able AND (c.relreplident IN ('f', 'n') OR NOT EXISTS (
+      WHERE pgaa.has_module() AND (c.relreplident IN ('f', 'n') OR NOT EXISTS (
                 SELECT FROM pg_catalog.pg_index AS x WHERE x.indrelid = c.oid AND x.indisprimary AND x.indimmediate));
     RETURN true;
 END

@@ -16,24 +16,15 @@ $function$;
 CREATE OR REPLACE FUNCTION pgaa.replace_trigger(relation oid, prefix name, called oid, enabled "char", replaced oid)
     RETURNS void LANGUAGE plpgsql AS 'BEGIN END';
 
--- Does the server run a module of an earlier release?
-CREATE OR REPLACE FUNCTION pgaa.needs_veto_trigger() RETURNS boolean LANGUAGE sql STABLE AS $function$
-SELECT coalesce(pg_catalog.current_setting('pgaa.module_version', true) IN ('1', '2', '3', '4'), false)
-$function$;
-
--- The triggers of a table that are missing, disabled or no longer wanted.
+-- The triggers of a table that are missing, disabled or no longer wanted. No user's table wants `pgaa_keep_newer`.
 CREATE OR REPLACE FUNCTION pgaa.wrong_triggers(relation oid)
     RETURNS TABLE (prefix name, called oid, enabled "char", replaced oid) LANGUAGE plpgsql STABLE AS $function$
 DECLARE
     sends boolean := pgaa.set_of(relation) IS NOT DISTINCT FROM 'default_insert_only';
-    vetoes boolean := pgaa.needs_veto_trigger();
 BEGIN
-    IF sends THEN
-        sends := (SELECT l.sends_row_changes FROM pgaa.local AS l) OR pgaa.replicates_in_full(relation);
-    END IF;
     RETURN QUERY
     SELECT w.prefix::name, w.called::oid, w.enabled::"char", t.oid
-      FROM (VALUES ('pgaa_keep_newer', 'pgaa.keep_newer_v1'::regproc, CASE WHEN vetoes THEN 'R' END),
+      FROM (VALUES ('pgaa_keep_newer', 'pgaa.keep_newer_v1'::regproc, NULL),
                    ('~pgaa_send', 'pgaa.send_row_change'::regproc, CASE WHEN sends THEN 'A' END)) AS w(prefix, called, enabled)
       JOIN pg_catalog.pg_class AS c ON c.oid = relation
       LEFT JOIN pg_catalog.pg_trigger AS t ON t.tgrelid = relation AND t.tgisinternal AND t.tgfoid = w.called
@@ -69,12 +60,12 @@ SELECT t.relation
         EXCEPT
         (SELECT m.set_reloid::oid
            FROM pglogical.replication_set AS s JOIN pglogical.replication_set_table AS m ON m.set_id = s.set_id
-          WHERE s.set_name = 'default' AND NOT pgaa.needs_veto_trigger()
+          WHERE s.set_name = 'default'
          EXCEPT
          SELECT g.tgrelid FROM pg_catalog.pg_trigger AS g
           WHERE g.tgfoid IN ('pgaa.keep_newer_v1'::regproc, 'pgaa.send_row_change'::regproc))
         OFFSET 0) AS t(relation)
- WHERE (SELECT pgaa.applies_row_changes()) AND EXISTS (SELECT FROM pgaa.wrong_triggers(t.relation))
+ WHERE (SELECT pgaa.has_module()) AND EXISTS (SELECT FROM pgaa.wrong_triggers(t.relation))
 $function$;
 
 -- For the agent. The first lock blocks nobody, and autovacuum gives way to it after a second. The trigger's own lock

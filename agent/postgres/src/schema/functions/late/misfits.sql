@@ -73,7 +73,7 @@ END
 $function$;
 
 -- Inserts the rows behind this entry of pgaa.repairs again, the least suspect ones first. The author records an incident for
--- each that doesn't fit, when it gets that row. An older one doesn't, so then the rows wait here for people.
+-- each that doesn't fit, when it gets that row. If the change names no steps, the rows wait here for people.
 CREATE OR REPLACE FUNCTION pgaa.return_suspects(change pgaa.schema_change, has_run boolean, last_entry int8) RETURNS void
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE

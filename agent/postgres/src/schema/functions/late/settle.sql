@@ -41,10 +41,6 @@ CREATE OR REPLACE FUNCTION pgaa.settle_late_rows() RETURNS SETOF text
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
     PERFORM pgaa.repeat_late_changes();
-    -- A server with an older module has kept this function of its release.
-    IF pg_catalog.to_regproc('pgaa.send_late_rows') IS NOT NULL THEN
-        PERFORM pgaa.send_late_rows();
-    END IF;
     RETURN QUERY
     WITH changed AS (DELETE FROM pgaa.schema_changed_table AS t RETURNING t.relation),
          unsent AS (DELETE FROM pgaa.schema_late_row AS l RETURNING l.relation)

@@ -75,11 +75,7 @@ BEGIN
     LOOP
         term := pgaa.schema_lease_held();
         IF term IS NULL THEN
-            IF (SELECT l.awaits_upgrade FROM pgaa.local AS l) THEN
-                RAISE EXCEPTION 'the schema can''t be changed now: another node runs an agent that replicates no schema changes'
-                    USING ERRCODE = 'object_not_in_prerequisite_state',
-                          HINT = 'Upgrade pgaa-agent on the nodes that pgaa-agent status names.';
-            ELSIF (SELECT u.last_value < 0 FROM pgaa.schema_lease_until AS u) THEN
+            IF (SELECT u.last_value < 0 FROM pgaa.schema_lease_until AS u) THEN
                 RETURN 0;
             END IF;
         ELSE

@@ -8,9 +8,6 @@ BEGIN
     DELETE FROM pgaa.schema_commit;
     IF pgaa.remembered('first_removal') <> '' THEN
         PERFORM pgaa.note_replacements(NEW.node, pgaa.remembered('first_removal')::int8);
-    -- A server with an older module has kept the functions of its release.
-    ELSIF pgaa.remembered('renamed') <> '' THEN
-        PERFORM pgaa.end_streams_waiting_for(pgaa.remembered('renamed')::oid[]);
     END IF;
     RETURN NULL;
 END

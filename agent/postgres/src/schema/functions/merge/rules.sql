@@ -80,7 +80,7 @@ BEGIN
         SELECT c.oid::regclass AS name, m.column_name, m.mark, CASE
                    WHEN (m.mark, m.column_name IS NULL) NOT IN (('add', false), ('columns', true))
                        THEN 'a column takes @merge(add), a table @merge(columns), and a unique constraint @merge(rows)'
-                   WHEN pgaa.has_older_module() THEN 'a member runs an older server module; finish the upgrade first'
+                   WHEN pgaa.lacks_module() THEN 'it needs the server module on ' || pgaa.nodes_without_module()
                    WHEN m.mark = 'add' THEN pgaa.why_no_counter(c.oid, m.column_name) END AS reason
           FROM pg_catalog.pg_class AS c CROSS JOIN LATERAL pgaa.merge_marks(c.oid) AS m
          WHERE c.oid = ANY (relations) AND c.relkind IN ('r', 'p')

@@ -120,9 +120,7 @@ BEGIN
     FOR one IN
         SELECT x.indexrelid::regclass AS name, m.mark, CASE
                    WHEN m.mark <> 'rows' THEN 'a unique index or constraint takes @merge(rows)'
-                   WHEN EXISTS (SELECT FROM pgaa.server AS s, pgaa.local AS l WHERE s.node = ANY (l.members)
-                                   AND coalesce(s.extensions -> 'pgaa module' ->> 0, '') IN ('', '1', '2', '3', '4'))
-                       THEN 'a member runs an older server module; finish the upgrade first'
+                   WHEN pgaa.lacks_module() THEN 'it needs the server module on ' || pgaa.nodes_without_module()
                    ELSE pgaa.why_no_merging(x.indexrelid) END AS reason
           FROM pg_catalog.pg_event_trigger_ddl_commands() AS c
           LEFT JOIN pg_catalog.pg_constraint AS k ON c.classid = 'pg_catalog.pg_constraint'::regclass AND k.oid = c.objid AND k.contype <> 'f'

@@ -19,11 +19,8 @@ $function$;
 CREATE OR REPLACE FUNCTION pgaa.note_large_object(changed oid, action "char") RETURNS boolean
     LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
-    IF NOT (SELECT l.sends_whole_database FROM pgaa.local AS l)
-       OR EXISTS (SELECT FROM pgaa.unsent_large_object AS u WHERE u.object = changed) THEN
-        IF action = 'c' THEN
-            INSERT INTO pgaa.unsent_large_object VALUES (changed) ON CONFLICT DO NOTHING;
-        ELSIF action = 'u' THEN
+    IF EXISTS (SELECT FROM pgaa.unsent_large_object AS u WHERE u.object = changed) THEN
+        IF action = 'u' THEN
             DELETE FROM pgaa.unsent_large_object AS u WHERE u.object = changed;
         END IF;
         RETURN false;
@@ -45,10 +42,6 @@ CREATE OR REPLACE FUNCTION pgaa.send_large_objects(objects oid[] DEFAULT NULL) R
 DECLARE
     one oid;
 BEGIN
-    IF NOT (SELECT l.sends_whole_database FROM pgaa.local AS l) THEN
-        RAISE EXCEPTION 'not all members can receive large objects yet'
-            USING ERRCODE = 'object_not_in_prerequisite_state', HINT = 'Upgrade pgaa-agent, and run pgaa-agent node restart, on each node.';
-    END IF;
     LOCK TABLE pg_catalog.pg_largeobject IN SHARE MODE;
     PERFORM pgaa.publish_changed_roles();
     objects := coalesce(objects, ARRAY(SELECT u.object FROM pgaa.unsent_large_object AS u

@@ -40,7 +40,7 @@ $function$;
 -- Has another reader consumed a part of this origin's stream? The module replaces this body (agent/module/src/apply/continuity/).
 CREATE OR REPLACE FUNCTION pgaa.has_gap(origin oid) RETURNS boolean LANGUAGE plpgsql STRICT AS 'BEGIN RETURN false; END';
 
--- A subscription's connection string without what request_stream() has added.
+-- A subscription's connection string without the request that server modules up to version 5 have stored in it.
 CREATE OR REPLACE FUNCTION pgaa.without_request(dsn text) RETURNS text LANGUAGE sql IMMUTABLE AS $function$
 SELECT pg_catalog.regexp_replace(dsn, ' -c pgaa[.]stream=[0-9a-f,.]*''$', '''')
 $function$;
@@ -61,33 +61,5 @@ BEGIN
         RAISE EXCEPTION 'this server is a copy of a node, and must not subscribe to the mesh'
             USING ERRCODE = 'object_not_in_prerequisite_state', HINT = 'If it is the node itself, start pgaa-agent beside it.';
     END IF;
-END
-$function$;
-
--- Until a server with module 5 or earlier restarts, its workers call this before they read their subscriptions. It writes into
--- the connection string what stream_sources() tells later ones.
-CREATE OR REPLACE FUNCTION pgaa.request_stream() RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
-DECLARE
-    own pglogical.subscription;
-    request text;
-BEGIN
-    own := (SELECT s FROM pglogical.subscription AS s JOIN pgaa.stream_nodes() AS n ON n.subscription = s.sub_name
-             WHERE s.sub_id::text = pg_catalog.split_part(pg_catalog.current_setting('application_name'), ':', 2));
-    PERFORM pgaa.refuse_copy();
-    SELECT pg_catalog.format(' -c pgaa.stream=1%s''', pg_catalog.string_agg(
-               pg_catalog.format(',%s.%s', n.digits, pg_catalog.to_hex((coalesce(t.remote_lsn, '0/0') - '0/0'::pg_lsn)::int8)),
-               '' ORDER BY n.digits))
-      INTO request
-      FROM pgaa.stream_nodes() AS n
-      LEFT JOIN pg_catalog.pg_replication_origin_status AS t ON t.local_id = n.origin
-      LEFT JOIN pgaa.stream_route AS r ON r.subscription = n.subscription
-     WHERE r.relay = own.sub_name OR n.subscription <> own.sub_name AND own.sub_forward_origins <> '{}';
-    PERFORM pg_catalog.set_config('synchronous_commit', 'off', false);
-    -- Whoever has locked the row may be waiting for this worker to end.
-    UPDATE pglogical.node_interface AS i SET if_dsn = pg_catalog.left(pgaa.without_request(i.if_dsn), -1) || request
-     WHERE i.if_id = (SELECT f.if_id FROM pglogical.node_interface AS f
-                       WHERE f.if_id = own.sub_origin_if AND f.if_dsn ~ ' options=''[^'']*''$'
-                         AND pg_catalog.right(f.if_dsn, pg_catalog.length(request)) <> request
-                         FOR UPDATE SKIP LOCKED);
 END
 $function$;

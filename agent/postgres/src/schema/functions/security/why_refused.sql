@@ -26,19 +26,22 @@ SELECT CASE WHEN NOT o.rolsuper
  WHERE f.oid = function
 $function$;
 
--- The names of the members whose servers lack version 2 of the module or a later one; NULL if there are none.
+-- The names of the members whose servers run without the module; NULL if there are none.
 CREATE OR REPLACE FUNCTION pgaa.nodes_without_module() RETURNS text LANGUAGE plpgsql STABLE AS $function$
 BEGIN
-    -- Without the module any role can make up this setting, but then it is hidden.
-    IF coalesce(pg_catalog.current_setting('pgaa.module_version', true), '') IN ('', '1')
-       OR 'NO_SHOW_ALL' = ANY (pg_catalog.pg_settings_get_flags('pgaa.module_version')) THEN
+    IF NOT pgaa.has_module() THEN
         RETURN 'this node';
     END IF;
-    RETURN (SELECT CASE WHEN l.awaits_upgrade THEN 'the outdated nodes' ELSE (
-                       SELECT pg_catalog.string_agg(s.name, ', ' ORDER BY s.name) FROM pgaa.server AS s
-                        WHERE s.node = ANY (l.members) AND s.node <> l.node
-                          AND coalesce(s.extensions -> 'pgaa module' ->> 0, '') IN ('', '1')) END
-              FROM pgaa.local AS l);
+    RETURN (SELECT pg_catalog.string_agg(s.name, ', ' ORDER BY s.name) FROM pgaa.server AS s, pgaa.local AS l
+             WHERE s.node = ANY (l.members) AND s.node <> l.node AND s.extensions -> 'pgaa module' ->> 0 IS NULL);
+END
+$function$;
+
+-- Does a member's server run without the module? The module also calls this within users' functions.
+CREATE OR REPLACE FUNCTION pgaa.lacks_module() RETURNS boolean
+    LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+    RETURN pgaa.nodes_without_module() IS NOT NULL;
 END
 $function$;
 

@@ -100,7 +100,7 @@ DECLARE
     free record;
     offers jsonb := '{}';
 BEGIN
-    IF pgaa.has_older_module() THEN
+    IF pgaa.lacks_module() THEN
         RETURN false;
     END IF;
     term := pgaa.need_schema_lease();
@@ -158,8 +158,8 @@ BEGIN
     END LOOP;
     FOR shared IN SELECT o.* FROM pgaa.overlapping_ranges() AS o LOOP
         IF NOT dry_run AND NOT pgaa.offer_ranges(shared.sequence, NULL, shared.nodes, true) THEN
-            RAISE EXCEPTION 'the sequence % has no spare range, or a member has an older server module', shared.sequence::regclass
-                USING ERRCODE = 'sequence_generator_limit_exceeded', HINT = 'Finish the upgrade, or change it and its columns to bigint.';
+            RAISE EXCEPTION 'the sequence % has no spare range, or a member runs without the server module', shared.sequence::regclass
+                USING ERRCODE = 'sequence_generator_limit_exceeded', HINT = 'Load the module on all nodes, or change it and its columns to bigint.';
         END IF;
         RETURN NEXT shared.sequence::regclass::text;
     END LOOP;

@@ -50,7 +50,7 @@ $function$;
 -- Gives a sequence the values of this node alone: a range of them. The node with the ordinal `base` has the one with the
 -- value `start` in it, or with START where that is not given. INCREMENT stays, because frameworks compare it with their
 -- mapping, and migrations expect 1, 2, 3; steps of 128 and more are those of earlier versions of the agent. Sequences that
--- count down, or have limits of their own, are left alone. Members of earlier releases send calls with `used`.
+-- count down, or have limits of their own, are left alone. Calls with `used` can still be in the WAL of an upgraded node.
 CREATE OR REPLACE FUNCTION pgaa.range_sequence(sequence oid, base int4, used boolean, start int8 DEFAULT NULL) RETURNS void
     LANGUAGE plpgsql AS $function$
 #variable_conflict use_variable
@@ -76,7 +76,7 @@ BEGIN
       JOIN pg_catalog.pg_attribute AS a ON a.attrelid = s.seqrelid AND a.attnum = 1
      CROSS JOIN LATERAL (SELECT least(pgaa.width_of(s.seqrelid),
                                       -- The application may store the values in an integer.
-                                      CASE WHEN start < 1000000000 AND NOT pgaa.is_range(s.seqmin, s.seqmax) AND NOT pgaa.has_older_module()
+                                      CASE WHEN start < 1000000000 AND NOT pgaa.is_range(s.seqmin, s.seqmax) AND NOT pgaa.lacks_module()
                                                 AND NOT EXISTS (SELECT FROM pgaa.fed_columns(s.seqrelid)) THEN 16777216 END)
                          OFFSET 0) AS w(width)
      CROSS JOIN pgaa.local AS l

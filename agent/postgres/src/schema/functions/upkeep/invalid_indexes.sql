@@ -103,13 +103,10 @@ BEGIN
 END
 $function$;
 
--- Can this index be the one that a statement of another node creates? Older modules can't tell.
+-- Can this index be the one that a statement of another node creates?
 CREATE OR REPLACE FUNCTION pgaa.is_created_by(index oid, change pgaa.schema_change) RETURNS boolean
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
-    IF pg_catalog.to_regproc('pgaa.facts_of') IS NULL THEN
-        RETURN true;
-    END IF;
     RETURN EXISTS (SELECT FROM pg_catalog.pg_index AS x
                      JOIN pg_catalog.pg_class AS c ON c.oid = x.indexrelid
                     CROSS JOIN pgaa.facts_of(change) AS f(facts)

@@ -25,7 +25,7 @@ $function$;
 CREATE OR REPLACE FUNCTION pgaa.prune_refreshes(arrived timestamptz) RETURNS void
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
-    -- A stream from an older server module is unordered, so the view may arrive after its request.
+    -- A stream from a server without the module is unordered, so the view may arrive after its request.
     UPDATE pgaa.view_refresh AS r SET relation = pg_catalog.to_regclass(r.name)
      WHERE r.relation IS NULL AND pg_catalog.to_regclass(r.name) IS NOT NULL;
     DELETE FROM pgaa.view_refresh AS r

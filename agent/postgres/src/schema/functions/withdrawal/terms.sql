@@ -1,6 +1,6 @@
 -- Which commits are late: those whose author had not seen the latest home begin. docs/design/late-commits.md
 
--- A new home calls it before it takes writes. Older members lack the table.
+-- A new home calls it before it takes writes.
 CREATE OR REPLACE FUNCTION pgaa.begin_term() RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
     IF NOT pgaa.has_one_writer() THEN
@@ -9,7 +9,7 @@ BEGIN
     LOCK pgaa.home_term IN EXCLUSIVE MODE;
     -- The entries that have ended an earlier term: see home/mode.sql.
     DELETE FROM pgaa.home_term AS t WHERE t.node < 0;
-    IF pgaa.has_older_module() THEN
+    IF pgaa.lacks_module() THEN
         RETURN;
     ELSIF EXISTS (SELECT FROM pgaa.displaced_commit) THEN
         RAISE EXCEPTION 'this node has a part of a late commit';
