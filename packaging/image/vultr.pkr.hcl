@@ -1,7 +1,7 @@
 # Bakes a snapshot on Vultr: Debian with PostgreSQL, pglogical, chrony and pgaa-agent, sealed.
 #
 #   packer init packaging/image/vultr.pkr.hcl
-#   packer build -var package=target/debian/pgaa-agent_0.6.0_amd64.deb packaging/image/vultr.pkr.hcl
+#   packer build -var package=target/debian/pgaa-agent_0.7.0_amd64.deb packaging/image/vultr.pkr.hcl
 #
 # VULTR_API_KEY is read from the environment. packaging/terraform/vultr boots machines from it.
 

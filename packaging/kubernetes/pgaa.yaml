@@ -7,7 +7,7 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: pgaa
-  labels: {"app.kubernetes.io/component":"database","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa","app.kubernetes.io/version":"0.6.0"}
+  labels: {"app.kubernetes.io/component":"database","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa","app.kubernetes.io/version":"0.7.0"}
 spec:
   maxUnavailable: 1
   selector:
@@ -17,7 +17,7 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: pgaa-proxy
-  labels: {"app.kubernetes.io/component":"proxy","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa-proxy","app.kubernetes.io/version":"0.6.0"}
+  labels: {"app.kubernetes.io/component":"proxy","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa-proxy","app.kubernetes.io/version":"0.7.0"}
 spec:
   maxUnavailable: 1
   selector:
@@ -27,7 +27,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: pgaa
-  labels: {"app.kubernetes.io/component":"database","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa","app.kubernetes.io/version":"0.6.0"}
+  labels: {"app.kubernetes.io/component":"database","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa","app.kubernetes.io/version":"0.7.0"}
 data:
   agent.toml: |
     [cluster]
@@ -50,7 +50,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: pgaa-proxy
-  labels: {"app.kubernetes.io/component":"proxy","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa-proxy","app.kubernetes.io/version":"0.6.0"}
+  labels: {"app.kubernetes.io/component":"proxy","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa-proxy","app.kubernetes.io/version":"0.7.0"}
 data:
   haproxy.cfg: |
     global
@@ -134,7 +134,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: pgaa
-  labels: {"app.kubernetes.io/component":"database","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa","app.kubernetes.io/version":"0.6.0"}
+  labels: {"app.kubernetes.io/component":"database","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa","app.kubernetes.io/version":"0.7.0"}
 spec:
   type: ClusterIP
   selector: {app.kubernetes.io/name: pgaa-proxy}
@@ -147,7 +147,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: pgaa-any
-  labels: {"app.kubernetes.io/component":"database","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa","app.kubernetes.io/version":"0.6.0"}
+  labels: {"app.kubernetes.io/component":"database","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa","app.kubernetes.io/version":"0.7.0"}
 spec:
   selector: {app.kubernetes.io/name: pgaa}
   ports:
@@ -158,7 +158,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: pgaa-nodes
-  labels: {"app.kubernetes.io/component":"database","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa","app.kubernetes.io/version":"0.6.0"}
+  labels: {"app.kubernetes.io/component":"database","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa","app.kubernetes.io/version":"0.7.0"}
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -171,7 +171,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: pgaa-node-0
-  labels: {"app.kubernetes.io/component":"database","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa","app.kubernetes.io/version":"0.6.0"}
+  labels: {"app.kubernetes.io/component":"database","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa","app.kubernetes.io/version":"0.7.0"}
 spec:
   publishNotReadyAddresses: true
   selector: {statefulset.kubernetes.io/pod-name: pgaa-0}
@@ -186,7 +186,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: pgaa-node-1
-  labels: {"app.kubernetes.io/component":"database","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa","app.kubernetes.io/version":"0.6.0"}
+  labels: {"app.kubernetes.io/component":"database","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa","app.kubernetes.io/version":"0.7.0"}
 spec:
   publishNotReadyAddresses: true
   selector: {statefulset.kubernetes.io/pod-name: pgaa-1}
@@ -201,7 +201,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: pgaa-node-2
-  labels: {"app.kubernetes.io/component":"database","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa","app.kubernetes.io/version":"0.6.0"}
+  labels: {"app.kubernetes.io/component":"database","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa","app.kubernetes.io/version":"0.7.0"}
 spec:
   publishNotReadyAddresses: true
   selector: {statefulset.kubernetes.io/pod-name: pgaa-2}
@@ -216,7 +216,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: pgaa-node-3
-  labels: {"app.kubernetes.io/component":"database","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa","app.kubernetes.io/version":"0.6.0"}
+  labels: {"app.kubernetes.io/component":"database","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa","app.kubernetes.io/version":"0.7.0"}
 spec:
   publishNotReadyAddresses: true
   selector: {statefulset.kubernetes.io/pod-name: pgaa-3}
@@ -231,7 +231,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: pgaa-node-4
-  labels: {"app.kubernetes.io/component":"database","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa","app.kubernetes.io/version":"0.6.0"}
+  labels: {"app.kubernetes.io/component":"database","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa","app.kubernetes.io/version":"0.7.0"}
 spec:
   publishNotReadyAddresses: true
   selector: {statefulset.kubernetes.io/pod-name: pgaa-4}
@@ -246,14 +246,14 @@ apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: pgaa-proxy
-  labels: {"app.kubernetes.io/component":"proxy","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa-proxy","app.kubernetes.io/version":"0.6.0"}
+  labels: {"app.kubernetes.io/component":"proxy","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa-proxy","app.kubernetes.io/version":"0.7.0"}
 spec:
   replicas: 2
   selector:
     matchLabels: {app.kubernetes.io/name: pgaa-proxy}
   template:
     metadata:
-      labels: {"app.kubernetes.io/component":"proxy","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa-proxy","app.kubernetes.io/version":"0.6.0"}
+      labels: {"app.kubernetes.io/component":"proxy","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa-proxy","app.kubernetes.io/version":"0.7.0"}
       annotations:
         checksum/config: "e82d05cb26cbac3ba8a4c9c0e395acfc1d54ea6cb39019749338ece33e327df0"
     spec:
@@ -271,7 +271,7 @@ spec:
             matchLabels: {app.kubernetes.io/name: pgaa-proxy}
       containers:
         - name: haproxy
-          image: ghcr.io/OWNER/pgaa-agent:0.6.0
+          image: ghcr.io/OWNER/pgaa-agent:0.7.0
           command: [haproxy, -W, -f, /etc/haproxy/haproxy.cfg]
           ports:
             - {name: postgresql, containerPort: 5432}
@@ -301,7 +301,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: pgaa
-  labels: {"app.kubernetes.io/component":"database","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa","app.kubernetes.io/version":"0.6.0"}
+  labels: {"app.kubernetes.io/component":"database","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa","app.kubernetes.io/version":"0.7.0"}
 spec:
   serviceName: pgaa-nodes
   replicas: 3
@@ -311,7 +311,7 @@ spec:
     matchLabels: {app.kubernetes.io/name: pgaa}
   template:
     metadata:
-      labels: {"app.kubernetes.io/component":"database","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa","app.kubernetes.io/version":"0.6.0"}
+      labels: {"app.kubernetes.io/component":"database","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa","app.kubernetes.io/version":"0.7.0"}
       annotations:
         checksum/config: "63c2844b3df0cef98f3b98a2505e53d4b945ef6d395a7894e5411d663a15dfe6"
         prometheus.io/scrape: "true"
@@ -332,7 +332,7 @@ spec:
       containers:
         # It runs PostgreSQL too.
         - name: agent
-          image: ghcr.io/OWNER/pgaa-agent:0.6.0
+          image: ghcr.io/OWNER/pgaa-agent:0.7.0
           command:
             - bash
             - -euc

@@ -20,7 +20,7 @@ SMALL_RESERVE = "--set settings.slots.reserve_percent=2"
 
 
 def shell(script, **options):
-    script = script.replace("registry.example.com/pgaa:0.6.0", f"{IMAGE} {SMALL_RESERVE}")
+    script = script.replace("registry.example.com/pgaa:0.7.0", f"{IMAGE} {SMALL_RESERVE}")
     return run(*HOSTS, "run", "c1", "bash", "-euo", "pipefail", "-c", script, **options)
 
 
@@ -259,7 +259,7 @@ def test_a_release_of_0_4_is_upgraded_and_keeps_its_names(tmp_path):
 
     run("bash", "-c", f"git archive --prefix=old/ c364406:packaging/kubernetes/chart | tar -xC {tmp_path}", cwd=ROOT)
     install = manual("Install")[0].replace("packaging/kubernetes/chart", "./old")
-    shell(install.replace("registry.example.com/pgaa:0.6.0", f"localhost/pgaa:released {SMALL_RESERVE}"))
+    shell(install.replace("registry.example.com/pgaa:0.7.0", f"localhost/pgaa:released {SMALL_RESERVE}"))
     ledger = create_table()
     before = objects(), password()
     with load(ledger, "the new chart and image"):

@@ -1,7 +1,6 @@
-//! Messages that agents of other versions send are read, and nothing in them is lost.
+//! The messages of the last release are read, and nothing in them is lost.
 //!
-//! `recorded` has a file for each version: a line for each message, with its name and its bytes. The first run
-//! with a new version number writes the file of that version; the older ones stay.
+//! The file in `recorded` has a line for each message, with its name and its bytes. CONTRIBUTING.md shows how to record a release.
 
 use super::*;
 use crate::peer::{CheckAnswer, CompareAnswer, RowCheckRequest, TableCompareRequest};
@@ -174,34 +173,39 @@ const UNRECORDED: [(&str, Again); 5] = [
 /// A field that no version has: number 20000, of three bytes.
 const NEWER: [u8; 7] = [0x82, 0xE2, 0x09, 3, 1, 2, 3];
 
+/// The messages of the release from which a rolling upgrade starts.
+const RECORDED: &str = include_str!("../recorded/0.6.0");
+
 #[test]
-fn messages_of_other_versions_are_read_whole() {
-    let place = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/peer/convert/recorded");
-    let this = place.join(env!("CARGO_PKG_VERSION"));
-    if !this.exists() {
-        fs::write(&this, record()).unwrap();
+fn messages_of_the_last_release_are_read_whole() {
+    assert_read_whole(RECORDED);
+}
+
+#[test]
+fn messages_of_this_version_are_read_whole() {
+    let messages = record();
+    assert_read_whole(&messages);
+    if std::env::var_os("PGAA_RECORD_MESSAGES").is_some() {
+        let place = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/peer/convert/recorded");
+        fs::write(place.join(env!("CARGO_PKG_VERSION")), messages).unwrap();
     }
-    for version in fs::read_dir(&place).unwrap() {
-        let path = version.unwrap().path();
-        let mut seen = BTreeSet::new();
-        for line in fs::read_to_string(&path).unwrap().lines() {
-            let (name, hex) = line.split_once(' ').unwrap();
-            let bytes = HEXLOWER.decode(hex.as_bytes()).unwrap();
-            let known = MESSAGES.iter().find(|(known, _)| *known == name);
-            let (name, again) = known.unwrap_or_else(|| panic!("{name} is gone"));
-            let reported = format!("{name} of {}", path.display());
-            assert_eq!(
-                again(&bytes).as_deref(),
-                Some(bytes.as_slice()),
-                "{reported}"
-            );
-            // What only a newer agent knows is left out.
-            let newer = [bytes.as_slice(), &NEWER].concat();
-            assert_eq!(again(&newer), Some(bytes), "{reported}, with a new field");
-            seen.insert(*name);
-        }
-        assert!(seen.len() >= 16, "{}: only {seen:?}", path.display());
+}
+
+#[track_caller]
+fn assert_read_whole(messages: &str) {
+    let mut seen = BTreeSet::new();
+    for line in messages.lines() {
+        let (name, hex) = line.split_once(' ').unwrap();
+        let bytes = HEXLOWER.decode(hex.as_bytes()).unwrap();
+        let known = MESSAGES.iter().find(|(known, _)| *known == name);
+        let (name, again) = known.unwrap_or_else(|| panic!("{name} is gone"));
+        assert_eq!(again(&bytes).as_deref(), Some(bytes.as_slice()), "{name}");
+        // What only a newer agent knows is left out.
+        let newer = [bytes.as_slice(), &NEWER].concat();
+        assert_eq!(again(&newer), Some(bytes), "{name}, with a new field");
+        seen.insert(*name);
     }
+    assert_eq!(seen.len(), MESSAGES.len(), "only {seen:?}");
 }
 
 /// Every decoder gets every message. An agent passes on what it has accepted, so the next one must accept that too.
@@ -209,7 +213,7 @@ fn messages_of_other_versions_are_read_whole() {
 fn a_damaged_message_is_refused_or_can_be_passed_on() {
     let mut random = SmallRng::seed_from_u64(0);
     let mut accepted = BTreeSet::new();
-    for line in include_str!("../recorded/0.5.0").lines() {
+    for line in RECORDED.lines() {
         let (_, hex) = line.split_once(' ').unwrap();
         let original = HEXLOWER.decode(hex.as_bytes()).unwrap();
         for _ in 0..200 {
