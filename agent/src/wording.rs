@@ -1,7 +1,6 @@
 //! Finds words in what users read that were replaced by plainer ones: in the documentation, in templates and
 //! packages, and in the texts of the program. The glossary in docs/concepts.md has the words that are left.
 
-use pgaa_base::renamed::RENAMED;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -97,11 +96,8 @@ fn no_text_has_a_retired_word() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
     let mut found = Vec::new();
     let mut check = |file: &Path, line: usize, text: &str| {
-        // The table of old names has to spell them, in the program and in the reference.
-        let in_table = |(_, old, current): &(_, &str, &str)| {
-            text == *old || text.ends_with(&format!("| `{old}` | `{current}` |"))
-        };
-        if RENAMED.iter().any(in_table) {
+        // The table of removed names has to spell them.
+        if file.ends_with("release-notes.md") && text.starts_with('|') {
             return;
         }
         for (word, instead) in RETIRED {

@@ -9,7 +9,6 @@ pub mod durable;
 pub mod events;
 pub mod failpoint;
 pub mod machine;
-pub mod renamed;
 pub mod trust;
 pub mod user_data;
 pub mod words;

@@ -8,7 +8,6 @@ use super::reading::parse_report;
 use super::render::sanitize_text;
 use super::session::connect_to_agent;
 use super::terminal::print_text;
-use pgaa_base::renamed;
 use pgaa_core::ids::NodeId;
 use pgaa_core::status::StatusReport;
 use pgaa_network::control::{Act, ActOutcome, CaText};
@@ -90,12 +89,7 @@ pub async fn run_sequences(
 ) -> Result<Exit, CommandFailure> {
     match command {
         SequencesCommand::List(OutputArg { output }) => {
-            let mut outcome = connect_to_agent(global)
-                .await?
-                .act(Act::SequencesList)
-                .await?;
-            renamed::json::extend_sequences(&mut outcome.json);
-            print_outcome(&outcome, output)
+            run_act(global, Act::SequencesList, output).await
         }
         SequencesCommand::Fix { sequences, dry_run } => {
             run_act(

@@ -15,7 +15,6 @@ mod exit;
 mod help;
 mod incidents;
 mod local;
-mod old_names;
 mod reading;
 #[cfg(test)]
 mod reference;
@@ -55,12 +54,7 @@ use tokio::runtime;
 #[must_use]
 pub fn main() -> ExitCode {
     pgaa_base::failpoint::shorten_timers_if_asked();
-    let program = help::grouped_command();
-    let mut arguments = std::env::args_os().collect();
-    if let Some(notice) = old_names::translate_arguments(&program, &mut arguments) {
-        old_names::print_notice(&notice);
-    }
-    let parsed = program.try_get_matches_from(arguments);
+    let parsed = help::grouped_command().try_get_matches();
     let cli = match parsed.and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => cli,
         Err(error) => {

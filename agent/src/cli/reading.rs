@@ -6,7 +6,6 @@ use super::render::{Page, clock, members, outcome, status, topology};
 use super::session::connect_to_agent;
 use super::terminal::{new_page, print_text, redraw_screen};
 use pgaa_base::clock::Clocks;
-use pgaa_base::renamed;
 use pgaa_core::finding::Health;
 use pgaa_core::status::{SCHEMA_VERSION, StatusReport};
 use pgaa_network::control::client::Client;
@@ -76,7 +75,7 @@ fn render_view(view: ReportView, report: &StatusReport) -> String {
     page.into_text()
 }
 
-/// `status`, `nodes` and `topology`.
+/// `status`, `node list` and `topology`.
 pub async fn show_report(
     global: &Global,
     view: ReportView,
@@ -89,7 +88,7 @@ pub async fn show_report(
 fn print_report(json: &str, view: ReportView, output: Output) -> Result<Exit, CommandFailure> {
     let health = match output {
         Output::Json => {
-            print_text(&format!("{}\n", renamed::json::extend_status(json)))?;
+            print_text(&format!("{json}\n"))?;
             serde_json::from_str::<StableFields>(json).map_or(Health::Ok, |essence| essence.health)
         }
         Output::Text => {
@@ -154,7 +153,7 @@ async fn follow_status(global: &Global, output: Output) -> Result<(), CommandFai
     let mut documents = client.watch_status().await?;
     while let Some(json) = client.next(&mut documents).await? {
         match output {
-            Output::Json => print_text(&format!("{}\n", renamed::json::extend_status(&json)))?,
+            Output::Json => print_text(&format!("{json}\n"))?,
             Output::Text => redraw_screen(&render_view(ReportView::Status, &parse_report(&json)?))?,
         }
     }
@@ -178,7 +177,7 @@ pub async fn show_events(
     while let Some(json) = client.next(&mut documents).await? {
         some = true;
         match output {
-            Output::Json => print_text(&format!("{}\n", renamed::json::extend_event(&json)))?,
+            Output::Json => print_text(&format!("{json}\n"))?,
             Output::Text => print_text(&render_event(&client, &json)?)?,
         }
     }

@@ -6,7 +6,6 @@ use clap::{Arg, Command};
 use pgaa_base::config::describe_default;
 use pgaa_base::config::keys::{KEYS, KeyKind};
 use pgaa_base::events::EventKind;
-use pgaa_base::renamed::RENAMED;
 use pgaa_core::finding::FindingCode;
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -21,7 +20,7 @@ Commands, settings and events of `pgaa-agent`. This page is generated from the p
 them. [Monitoring](monitoring.md#metrics) lists the metrics, [Troubleshooting](troubleshooting.md) the problems that
 `status` reports, and [Concepts](concepts.md#states-of-a-node) the states of a node.
 
-- [Commands](#commands), [settings](#settings), [status codes](#status-codes), [events](#events), [old names](#old-names)
+- [Commands](#commands), [settings](#settings), [status codes](#status-codes), [events](#events)
 
 ## Commands
 
@@ -178,15 +177,6 @@ fn write_events(text: &mut String) {
     }
 }
 
-fn old_names(text: &mut String) {
-    *text += "\n## Old names\n\nThey still work: see [Compatibility](compatibility.md).\n\n\
-              | kind | old | current |\n|---|---|---|\n";
-    for (kind, old, current) in RENAMED {
-        let kind = format!("{kind:?}").to_lowercase();
-        let _ = writeln!(text, "| {kind} | `{old}` | `{current}` |");
-    }
-}
-
 fn docs_path(page: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("../docs")
@@ -205,7 +195,6 @@ fn the_reference_is_that_of_this_program() {
     write_settings(&mut text);
     status_codes(&mut text);
     write_events(&mut text);
-    old_names(&mut text);
     let page = docs_path("reference.md");
     if std::env::var_os("PGAA_WRITE_REFERENCE").is_some() {
         fs::write(&page, &text).unwrap();

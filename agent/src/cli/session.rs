@@ -2,13 +2,24 @@
 
 use super::args::Global;
 use super::exit::CommandFailure;
-use super::old_names;
 use pgaa_base::config::{self, Loaded, MachineFacts, Merged, Sources};
 use pgaa_network::control::client::{Client, Sockets};
+use std::fmt::Display;
+use std::io::Write;
 use std::path::Path;
 
 /// Where packages and units put the sockets.
 const RUN_DIR: &str = "/run/pgaa";
+
+/// Set in the environment when the program runs itself again as another user, so that no notice appears twice.
+pub const NOTICES_PRINTED: &str = "PGAA_OLD_NAMES_REPORTED";
+
+/// Prints a notice about the configuration on standard error.
+pub fn print_notice(notice: &impl Display) {
+    if std::env::var_os(NOTICES_PRINTED).is_none() {
+        let _ = writeln!(std::io::stderr(), "pgaa-agent: {notice}");
+    }
+}
 
 /// Does this command run in a node's container? That is known even if the configuration is wrong.
 #[must_use]
@@ -33,7 +44,7 @@ pub fn load_config(global: &Global) -> Result<Loaded, CommandFailure> {
     let sources = config_sources(global);
     let loaded = config::load(&sources, &MachineFacts::of_machine(&sources))?;
     for notice in loaded.merged.old_names() {
-        old_names::print_notice(notice);
+        print_notice(notice);
     }
     Ok(loaded)
 }

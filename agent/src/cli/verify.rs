@@ -5,7 +5,6 @@ use super::exit::{CommandFailure, Exit};
 use super::render::{sanitize_text, verify as render};
 use super::session::connect_to_agent;
 use super::terminal::{new_page, print_text};
-use pgaa_base::renamed;
 use pgaa_core::verify::{ComparisonReport, ComparisonRequest, ComparisonResult, ComparisonUpdate};
 use std::io::{self, IsTerminal, Write};
 
@@ -72,7 +71,7 @@ fn print_report(report: &ComparisonReport, output: Output) -> Result<Exit, Comma
     match output {
         Output::Json => {
             let json = serde_json::to_string(report).map_err(|error| unreadable_answer(&error))?;
-            print_text(&format!("{}\n", renamed::json::extend_comparison(&json)))?;
+            print_text(&format!("{json}\n"))?;
         }
         Output::Text => {
             let mut page = new_page();

@@ -1,4 +1,4 @@
-//! The current program has every name that a release had: `tests/releases/<commit>.surface`.
+//! The current program has every name of the last release, `tests/releases/<commit>.surface`, unless the release notes list it as removed.
 //!
 //! Compares names, not behaviour. CONTRIBUTING.md shows how to record a release.
 #![cfg(test)]
@@ -9,7 +9,6 @@ mod source;
 mod sql;
 
 use pgaa_base::events::EventKind;
-use pgaa_base::renamed::NameKind;
 use pgaa_core::finding::FindingCode;
 use program::Program;
 use std::collections::BTreeSet;
@@ -22,6 +21,7 @@ type Surface = BTreeSet<String>;
 
 const AGENT: &str = env!("CARGO_MANIFEST_DIR");
 const RELEASES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/releases");
+const RELEASE_NOTES: &str = include_str!("../../../docs/release-notes.md");
 
 fn surface(program: &Program, agent_source: &Path) -> Surface {
     let files = source::read(agent_source);
@@ -34,39 +34,26 @@ fn surface(program: &Program, agent_source: &Path) -> Surface {
     surface
 }
 
-/// Does the program support this recorded line as an old name?
-fn is_old_name(line: &str, program: &Program, current: &Surface) -> bool {
-    let (kind, name) = line.split_once(' ').unwrap();
-    let renamed = |kind: NameKind, old: &str| {
-        kind.current(old)
-            .is_some_and(|new| current.contains(&line.replace(old, new)))
-    };
-    let first_word = name.split(' ').next().unwrap();
-    match kind {
-        "command" => program.accepts(name) || with_required_flag(name, program),
-        "setting" => renamed(NameKind::Setting, first_word),
-        "metric" => renamed(NameKind::Metric, first_word),
-        "code" => renamed(NameKind::Code, name),
-        // `json!` used to build what is now the type `Listing`.
-        "field" => {
-            renamed(NameKind::Field, name)
-                || current.contains(&format!("json backup-listing .{name}"))
-        }
-        "json" => {
-            first_word == "verify" && renamed(NameKind::Field, name.rsplit('.').next().unwrap())
-        }
-        _ => false,
-    }
+/// The names in the first column of the newest release's table of removed names.
+fn removed_names() -> BTreeSet<&'static str> {
+    let newest = RELEASE_NOTES.split("\n## ").nth(1).unwrap();
+    let mut sections = newest.split("\n### ");
+    let table = sections.find(|it| it.starts_with("Removed names"));
+    let rows = table.unwrap_or_default().lines();
+    rows.filter_map(|row| row.split('|').nth(1))
+        .flat_map(|cell| cell.split('`').skip(1).step_by(2))
+        .collect()
 }
 
-/// `backup diff --yes` was only valid with `--write-back`, which now selects another command.
-fn with_required_flag(command: &str, program: &Program) -> bool {
-    ["backup diff --yes", "backup diff --changed"].contains(&command)
-        && program.accepts(&format!("{command} --write-back"))
+/// Is a recorded line about this name, or about a part of it, such as a command's flag or a metric's label?
+fn is_about(line: &str, name: &str) -> bool {
+    let (_, recorded) = line.split_once(' ').unwrap();
+    let rest = recorded.strip_prefix(name);
+    rest.is_some_and(|it| it.is_empty() || it.starts_with([' ', '.', '=']))
 }
 
 #[test]
-fn the_program_has_every_name_of_every_release() {
+fn the_program_has_every_name_of_the_last_release() {
     let program = Program(env!("CARGO_BIN_EXE_pgaa-agent").into());
     let current = surface(&program, Path::new(AGENT));
     fs::write(
@@ -74,23 +61,17 @@ fn the_program_has_every_name_of_every_release() {
         text(&current),
     )
     .unwrap();
-    let mut missing = Surface::new();
-    let mut releases = 0;
-    for entry in fs::read_dir(RELEASES).unwrap() {
-        let path = entry.unwrap().path();
-        if path.extension().is_some_and(|is| is == "surface") {
-            let release = fs::read_to_string(path).unwrap();
-            let lacks =
-                |line: &&str| !current.contains(*line) && !is_old_name(line, &program, &current);
-            missing.extend(release.lines().filter(lacks).map(str::to_owned));
-            releases += 1;
-        }
-    }
-    assert!(releases >= 2, "{RELEASES} lacks the recorded surfaces");
-    assert_eq!(
-        missing,
-        Surface::new(),
-        "released names are missing: restore them, or add them to agent/base/src/renamed/mod.rs"
+    let commits = fs::read_to_string(format!("{RELEASES}/commits")).unwrap();
+    let last = commits.lines().next_back().unwrap();
+    let released = fs::read_to_string(format!("{RELEASES}/{last}.surface")).unwrap();
+    let removed = removed_names();
+    let missing: Vec<&str> = released
+        .lines()
+        .filter(|line| !current.contains(*line) && !removed.iter().any(|it| is_about(line, it)))
+        .collect();
+    assert!(
+        missing.is_empty(),
+        "restore these names, or list them under \"Removed names\" in docs/release-notes.md: {missing:#?}"
     );
 }
 

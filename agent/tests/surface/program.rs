@@ -28,12 +28,6 @@ impl Program {
         String::from_utf8(output.stdout).unwrap()
     }
 
-    /// Does it know all these arguments? clap rejects an unknown one before it reaches `--help`.
-    pub fn accepts(&self, line: &str) -> bool {
-        let line = format!("{} --help", line.replace("VALUE", "1"));
-        self.command(&line).output().unwrap().status.success()
-    }
-
     /// Lines of the kinds "command", "variable" and "setting".
     pub fn surface(&self) -> Surface {
         let mut surface = self.settings();

@@ -105,7 +105,9 @@ fn codes_and_fields(text: &str, surface: &mut Surface) {
 fn metrics(text: &str, surface: &mut Surface) {
     let mut labels = Vec::new();
     for (before, word, _) in literals(text).filter(|(_, word, _)| is_word(word)) {
-        if before.ends_with(".plain(") || before.ends_with(".metric(") {
+        if before.ends_with(".counter(") {
+            surface.insert(format!("metric pgaa_{word}_total"));
+        } else if before.ends_with(".plain(") || before.ends_with(".metric(") {
             surface.insert(format!("metric pgaa_{word}"));
             surface.extend(
                 labels

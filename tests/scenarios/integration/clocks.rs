@@ -271,7 +271,7 @@ fn a_pause_is_recorded() -> Result<()> {
         b.freeze()?;
         std::thread::sleep(seconds(6));
         b.thaw()?;
-        event(cluster, b, "stood_still")?;
+        event(cluster, b, "stalled")?;
         load.stop()?;
         ensure!(await_equality(cluster, &[a, b])? > 0, "nothing was written");
         Ok(())

@@ -166,7 +166,7 @@ fn each_cause_of_a_failed_statement_has_a_way_out() -> Result<()> {
         take_way_out(
             cluster,
             &[b],
-            "index_failed",
+            "statement_failed",
             &["alter name type int", "not here"],
         )?;
         await_rows(cluster, &all, &[("item", "(1,1) (3,3)")])?;

@@ -38,7 +38,9 @@ fn slots(node: &Node, expected: usize) -> Result<()> {
 
 fn parted(node: &Node) -> Result<()> {
     let findings = node.status()?.findings;
-    let told = findings.iter().any(|finding| finding.code == "parted");
+    let told = findings
+        .iter()
+        .any(|finding| finding.code == "cluster_split");
     ensure!(told, "{}: {findings:?}", node.name());
     Ok(())
 }

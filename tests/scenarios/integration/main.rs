@@ -43,7 +43,6 @@ mod late_stream;
 mod leaving;
 mod merge;
 mod monitoring;
-mod old_names;
 mod order;
 mod ordinary;
 mod other_databases;

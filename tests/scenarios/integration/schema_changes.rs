@@ -315,7 +315,7 @@ fn for_an_index(cluster: &Cluster, [author, other, wrong]: [&Node; 3]) -> Result
     other.application_sql("create unique index concurrently work_once on work (size)")?;
     await_index(cluster, &[author, other], "work_once")?;
     cluster.eventually(seconds(60), "the node says why it lacks the index", |_| {
-        wrong.tells("index_failed", "work_once")
+        wrong.tells("statement_failed", "work_once")
     })?;
     // Rows arrive meanwhile.
     author.application_sql("insert into work values (4000, 4000)")?;

@@ -62,7 +62,7 @@ fn a_repair_that_a_transaction_blocks_is_reported() -> Result<()> {
         a.let_go("repair_requested")?;
         cluster.eventually(WARNING_MAX, "status names the row", |_| {
             a.tells("row_not_repaired", "public.item 1")?;
-            a.tells("row_not_mended", "public.item 1")
+            a.tells("row_not_repaired", "public.item 1")
         })?;
         open.query("rollback")?;
         await_repair(cluster)

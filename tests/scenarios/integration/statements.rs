@@ -90,7 +90,7 @@ fn ordinary_statements_stop_no_stream() -> Result<()> {
         let kept = b.sql("select count(*) from public.never_keyed")?;
         ensure!(kept == "4", "{kept} of 4 rows are left");
         cluster.eventually(seconds(40), "status names them", |_| {
-            b.tells("index_failed", "never_keyed")
+            b.tells("statement_failed", "never_keyed")
         })?;
         // It has the agent's own tables as well.
         a.sql("create publication everything for all tables")?;

@@ -4,9 +4,16 @@
 
 use super::keys::{self, ConfigKey, KeyKind, PARAMETERS};
 use super::problem::{ConfigProblem, SettingOrigin};
-use crate::renamed::NameKind;
 use std::path::Path;
 use toml_edit::{Document, Item, Key, TableLike, Value};
+
+/// The old and the current name of each renamed setting. User-data can't be rewritten, and boots new machines for years, so rows are
+/// never removed.
+const RENAMED: [(&str, &str); 3] = [
+    ("cluster.expect", "cluster.bootstrap_expect"),
+    ("backup.hand_over_s", "backup.failover_after_s"),
+    ("backup.prove", "backup.verify_schedule"),
+];
 
 /// A typed value.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -139,7 +146,8 @@ fn parameter_text(value: &Value) -> Option<String> {
 
 /// The key with this current or old name.
 pub fn find_key(name: &str) -> Option<&'static ConfigKey> {
-    keys::find_key(NameKind::Setting.current(name).unwrap_or(name))
+    let renamed = RENAMED.iter().find(|(old, _)| *old == name);
+    keys::find_key(renamed.map_or(name, |(_, current)| current))
 }
 
 struct File<'a> {

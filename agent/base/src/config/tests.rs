@@ -456,6 +456,21 @@ fn an_old_name_sets_the_current_key_and_is_reported() {
 }
 
 #[test]
+fn user_data_of_the_first_release_sets_the_current_keys() {
+    let old = "[backup]\nhand_over_s = 77\nprove = \"0 5 * * 1\"\n\n[cluster]";
+    let merged = changed("[cluster]", old).load().unwrap().merged;
+    assert_eq!(
+        merged.value("backup.failover_after_s"),
+        Some(fragment::SettingValue::Integer(77))
+    );
+    assert_eq!(
+        merged.value("backup.verify_schedule"),
+        Some(fragment::SettingValue::Text("0 5 * * 1".to_owned()))
+    );
+    assert_eq!(merged.old_names().len(), 2);
+}
+
+#[test]
 fn the_current_name_wins_within_a_layer_and_a_later_layer_wins_by_either_name() {
     let expect = |machine: Machine| machine.load().unwrap().settings.policy.expect;
     assert_eq!(expect(changed("seeds =", "expect = 2\nseeds =")), 3);

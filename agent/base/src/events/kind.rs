@@ -136,8 +136,6 @@ pub enum EventKind {
     StatementFailed,
     /// Another node's refresh fails here: see the status code of the same name.
     RefreshFailed,
-    /// Up to 0.4.0: the agent dropped the invalid index of a failed `CREATE UNIQUE INDEX CONCURRENTLY`.
-    IndexDropped,
     /// A concurrent statement left a unique index invalid. It is no longer enforced, because it could refuse other
     /// nodes' rows. Drop it, or complete it with `REINDEX`.
     IndexDisabled,
@@ -262,7 +260,6 @@ impl EventKind {
             | Self::RowsSetAside
             | Self::StatementFailed
             | Self::RefreshFailed
-            | Self::IndexDropped
             | Self::IndexDisabled
             | Self::ObjectsRestored
             | Self::StructureDiffers

@@ -7,7 +7,6 @@ mod kind;
 pub use kind::EventKind;
 
 use crate::durable;
-use crate::renamed::NameKind;
 use log::warn;
 use parking_lot::{Mutex, MutexGuard};
 use pgaa_core::time::Wall;
@@ -21,6 +20,20 @@ use tokio::sync::broadcast;
 
 /// How many events are kept, in memory and on disk.
 const KEPT_MAX: usize = 2_000;
+
+/// The names under which earlier releases have stored these events.
+const STORED_NAMES: [(&str, EventKind); 10] = [
+    ("backup_proven", EventKind::BackupVerified),
+    ("buried", EventKind::NodeRemoved),
+    ("found_only_me", EventKind::SingleNode),
+    ("index_failed", EventKind::StatementFailed),
+    ("promise_released", EventKind::VoteReleased),
+    ("rejoining", EventKind::Reinitialising),
+    ("rows_mended", EventKind::RowsRepaired),
+    ("slot_given_up", EventKind::SlotDropped),
+    ("stood_still", EventKind::Stalled),
+    ("wal_let_go", EventKind::WalDiscarded),
+];
 
 /// How serious an event is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,6 +60,14 @@ pub struct Event {
     pub text: String,
 }
 
+impl Event {
+    fn with_current_kind(self) -> Event {
+        let renamed = STORED_NAMES.iter().find(|(name, _)| *name == self.kind);
+        let kind = renamed.map_or(self.kind, |(_, kind)| kind.to_string());
+        Event { kind, ..self }
+    }
+}
+
 /// The journal of events.
 #[derive(Debug)]
 pub struct Events {
@@ -66,6 +87,7 @@ impl Events {
         let mut kept: VecDeque<Event> = text
             .lines()
             .filter_map(|line| serde_json::from_str(line).ok())
+            .map(Event::with_current_kind)
             .collect();
         while kept.len() > KEPT_MAX {
             kept.pop_front();
@@ -108,12 +130,7 @@ impl Events {
             Severity::Warning => log::Level::Warn,
             Severity::Critical => log::Level::Error,
         };
-        let kind = event.kind.as_str();
-        match NameKind::Code.old(kind) {
-            // A field of the journal can have several values, and a filter matches any of them.
-            Some(old) => log::log!(level, event = kind, event = old; "{}", event.text),
-            None => log::log!(level, event = kind; "{}", event.text),
-        }
+        log::log!(level, event = event.kind.as_str(); "{}", event.text);
         self.append(&event);
         let mut kept = self.lock();
         kept.push_back(event.clone());
@@ -163,5 +180,27 @@ impl Events {
     #[must_use]
     pub fn follow(&self) -> broadcast::Receiver<Event> {
         self.feed.subscribe()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stored_events_are_shown_under_their_current_kinds() {
+        let directory = tempfile::tempdir().unwrap();
+        let stored = ["buried", "ready", "wal_let_go", "index_dropped"]
+            .map(|kind| format!(r#"{{"at":7,"severity":"info","kind":"{kind}","text":"{kind}"}}"#));
+        std::fs::write(directory.path().join("events.jsonl"), stored.join("\n")).unwrap();
+        let events = Events::open(directory.path()).since(Wall(0));
+        let shown: Vec<_> = events.iter().map(|it| (&*it.kind, &*it.text)).collect();
+        let expected = [
+            ("node_removed", "buried"),
+            ("ready", "ready"),
+            ("wal_discarded", "wal_let_go"),
+            ("index_dropped", "index_dropped"),
+        ];
+        assert_eq!(shown, expected);
     }
 }

@@ -1,6 +1,7 @@
 //! Findings: the problems and notices that every subject can report.
 
 mod code;
+mod stable;
 mod subject;
 
 pub use code::{FindingCode, ReportedCode};

@@ -22,7 +22,6 @@ use log::debug;
 use parking_lot::Mutex;
 use pgaa_base::clock::Clocks;
 use pgaa_base::events::Events;
-use pgaa_base::renamed;
 use pgaa_core::failover::home::{Answer, HomeKey, Probe};
 use pgaa_core::status::StatusReport;
 use pgaa_core::time::{Mono, Wall};
@@ -175,11 +174,7 @@ fn route_request(request: &Request<Incoming>, view: &ServedView) -> Response<Ful
             )
         }
         "/status" if view.site.serves_status => match serde_json::to_string(view.report.as_ref()) {
-            Ok(json) => typed_response(
-                StatusCode::OK,
-                "application/json",
-                renamed::json::extend_status(&json),
-            ),
+            Ok(json) => typed_response(StatusCode::OK, "application/json", json),
             Err(error) => text_response(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")),
         },
         "/status" => text_response(

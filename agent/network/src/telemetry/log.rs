@@ -12,25 +12,6 @@ use systemd_journal_logger::{JournalLog, connected_to_journal};
 /// Our own crates; the libraries' talk below a warning would bury what we say.
 const OWN_PREFIX: &str = "pgaa_";
 
-/// Maps each crate's log target to the path that it had in the releases with a single crate, because journal filters select by the target.
-/// The first match counts.
-const RELEASED_TARGETS: [(&str, &str); 7] = [
-    ("pgaa_backup::restore", "pgaa_agent::restore"),
-    ("pgaa_backup", "pgaa_agent::backup"),
-    ("pgaa_base", "pgaa_agent"),
-    ("pgaa_daemon::container", "pgaa_agent::container"),
-    ("pgaa_daemon", "pgaa_agent::daemon"),
-    ("pgaa_network", "pgaa_agent"),
-    ("pgaa_postgres", "pgaa_agent::postgres"),
-];
-
-fn released_target(target: &str) -> String {
-    let mut prefixes = RELEASED_TARGETS.iter();
-    prefixes
-        .find_map(|(own, released)| Some(format!("{released}{}", target.strip_prefix(own)?)))
-        .unwrap_or_else(|| target.to_owned())
-}
-
 /// Sets the log up, once, before anything is logged. `node` stands in every entry of the journal.
 pub fn init(level: LevelFilter, node: &str) -> anyhow::Result<()> {
     let sink: Box<dyn Log> = if connected_to_journal() {
@@ -66,8 +47,7 @@ impl Log for Filtered {
 
     fn log(&self, record: &Record<'_>) {
         if self.enabled(record.metadata()) {
-            let target = released_target(record.target());
-            self.sink.log(&record.to_builder().target(&target).build());
+            self.sink.log(record);
         }
     }
 
@@ -94,7 +74,7 @@ impl Log for StandardError {
     fn flush(&self) {}
 }
 
-/// "2026-11-21T00:38:09.123Z WARN  pgaa_agent::peer: message key=value".
+/// "2026-11-21T00:38:09.123Z WARN  pgaa_network::peer: message key=value".
 fn format_line(wall_ms: i64, record: &Record<'_>) -> String {
     let time = Timestamp::from_millisecond(wall_ms).unwrap_or(Timestamp::UNIX_EPOCH);
     let level = match record.level() {
@@ -129,18 +109,6 @@ impl<'kvs> VisitSource<'kvs> for Pairs<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn targets_are_those_of_the_releases() {
-        for (target, released) in [
-            ("pgaa_base::events", "pgaa_agent::events"),
-            ("pgaa_backup::restore::copy", "pgaa_agent::restore::copy"),
-            ("pgaa_daemon", "pgaa_agent::daemon"),
-            ("pgaa_core::join", "pgaa_core::join"),
-        ] {
-            assert_eq!(released_target(target), released);
-        }
-    }
 
     #[test]
     fn an_entry_is_one_line_with_its_fields() {

@@ -6,7 +6,6 @@
 mod backup;
 mod registry;
 
-use pgaa_base::renamed::stable_code;
 use pgaa_core::clock::ClockVerdict;
 use pgaa_core::cluster::reachability::Reach;
 use pgaa_core::cluster::record::EdgeState;
@@ -41,7 +40,7 @@ pub fn render_metrics(report: &StatusReport, loop_age_ms: u64) -> String {
     let waiting = "Rows and tables that are queued for comparison with the other nodes.";
     text.plain("rows_waiting", waiting, report.rows.waiting as f64);
     let repaired = "Rows that were repaired since the agent started.";
-    text.plain("rows_repaired", repaired, report.rows.repaired as f64);
+    text.counter("rows_repaired", repaired, report.rows.repaired as f64);
     backup::backup_metrics(&mut text, report);
     text.into_text()
 }
@@ -96,15 +95,10 @@ fn node_metrics(text: &mut Scrape, report: &StatusReport, loop_age_ms: u64) {
         "Time since the agent's loop has turned.",
         age_s,
     );
-    text.plain(
-        "generation",
-        "How often this agent has started.",
-        report.node.generation as f64,
-    );
     if let Some(expires) = report.node.certificate_expires {
         let seconds = expires.0 as f64 / 1000.0;
         text.plain(
-            "certificate_expires_seconds",
+            "certificate_expiry_timestamp_seconds",
             "When the certificate ends, Unix time.",
             seconds,
         );
@@ -138,7 +132,7 @@ fn serving_metrics(text: &mut Scrape, report: &StatusReport) {
         "How many nodes should have a commit before it returns.",
         f64::from(durability.copies_wanted),
     );
-    text.plain(
+    text.counter(
         "commits_released",
         "Commits that returned early since the agent started, because another node needed their locks.",
         durability.released as f64,
@@ -183,16 +177,16 @@ fn clock_metrics(text: &mut Scrape, report: &StatusReport) {
         synchronized,
     );
     if let Some(error) = clock.error_us {
-        let offset = clock.offset_us as f64;
+        let offset = clock.offset_us as f64 / 1e6;
         text.plain(
-            "clock_offset_us",
+            "clock_offset_seconds",
             "Estimated offset from true time; ahead is positive.",
             offset,
         );
         text.plain(
-            "clock_error_us",
+            "clock_error_seconds",
             "The most the clock can be wrong by.",
-            error as f64,
+            error as f64 / 1e6,
         );
     }
 }
@@ -208,16 +202,16 @@ fn clock_pairs(text: &mut Scrape, report: &StatusReport) {
     let (mut offsets, mut errors) = (Vec::new(), Vec::new());
     for row in rows {
         let labels = to_labels(&[("member", &name(row.to))]);
-        offsets.push((labels.clone(), row.offset_us as f64));
-        errors.push((labels, row.error_us as f64));
+        offsets.push((labels.clone(), row.offset_us as f64 / 1e6));
+        errors.push((labels, row.error_us as f64 / 1e6));
     }
     text.metric(
-        "clock_member_offset_us",
+        "clock_member_offset_seconds",
         "How far this member's clock is ahead of this node's.",
         &offsets,
     );
     text.metric(
-        "clock_member_error_us",
+        "clock_member_error_seconds",
         "How much that offset can be wrong by.",
         &errors,
     );
@@ -305,9 +299,9 @@ fn edge_metrics(text: &mut Scrape, report: &StatusReport) {
         "Changes of this provider that are received here, and wait to be applied.",
         &samples(&|edge| Some(edge.spool_bytes as f64)),
     );
-    let lags = samples(&|edge| edge.lag_ms.map(|lag| lag as f64));
+    let lags = samples(&|edge| edge.lag_ms.map(|lag| lag as f64 / 1e3));
     text.metric(
-        "edge_lag_ms",
+        "edge_lag_seconds",
         "From a commit on this provider to its arrival here.",
         &lags,
     );
@@ -376,7 +370,7 @@ fn own_findings(text: &mut Scrape, report: &StatusReport) {
             Health::Degraded => "degraded",
             Health::Critical => "critical",
         };
-        let code = stable_code(&finding.code);
+        let code = finding.code.stable_name();
         *counts
             .entry(to_labels(&[("code", code), ("severity", severity)]))
             .or_default() += 1.0;
@@ -439,7 +433,7 @@ mod tests {
     use pgaa_fixtures as fixture;
 
     #[test]
-    fn a_renamed_code_keeps_its_one_series() {
+    fn a_problem_is_labelled_with_its_stable_name() {
         let mut report = fixture::odd_clock();
         report.findings.truncate(1);
         for (code, label) in [
@@ -488,21 +482,16 @@ mod tests {
         for line in [
             "pgaa_node_ready 1",
             "pgaa_clients_allowed 1",
-            "pgaa_gate_open 1",
-            "pgaa_rows_repaired 7",
-            "pgaa_rows_mended 7",
             "# TYPE pgaa_rows_repaired_total counter",
             "pgaa_rows_repaired_total 7",
             "pgaa_edge_lag_seconds{provider=\"node-2\"} 0.022",
             "pgaa_clock_error_seconds 0.0062",
             "pgaa_health 2",
             "pgaa_loop_age_seconds 1.5",
-            "pgaa_edge_lag_ms{provider=\"node-2\"} 22",
             "pgaa_edge_state{provider=\"a\\\"b\\\\c\\nd\",state=\"down\"} 1",
             "pgaa_edge_replicating{provider=\"node-2\"} 1",
             "pgaa_slot_retained_bytes{subscriber=\"a\\\"b\\\\c\\nd\"} 5300000000",
-            "pgaa_clock_error_us 6200",
-            "pgaa_clock_member_offset_us{member=\"node-2\"} 120",
+            "pgaa_clock_member_offset_seconds{member=\"node-2\"} 0.00012",
             "pgaa_clock_odd{member=\"node-2\"} 0",
             "pgaa_clock_odd{member=\"a\\\"b\\\\c\\nd\"} 1",
             "pgaa_findings{severity=\"critical\"} 2",

@@ -93,7 +93,7 @@ pub(super) async fn print_balancer(
         change::await_version(global, version).await;
     }
     if let Some(warning) = outcome.json["warning"].as_str() {
-        super::old_names::print_notice(&acting::sanitize_lines(warning));
+        super::session::print_notice(&acting::sanitize_lines(warning));
     }
     acting::print_outcome(&outcome, super::args::Output::Text)
 }

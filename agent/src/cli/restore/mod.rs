@@ -16,7 +16,7 @@ use super::args::{Global, Output};
 use super::exit::{CommandFailure, Exit};
 use super::render::lost as render;
 use super::terminal::{new_page, print_text};
-use super::{old_names, run_blocking, session};
+use super::{run_blocking, session};
 use anyhow::{Context, anyhow};
 use args::DiffArgs;
 use jiff::Timestamp;
@@ -132,7 +132,7 @@ fn become_owner(settings: &Settings, directory: Option<&Path>) -> Result<(), Com
     command.current_dir(std::env::current_dir().unwrap_or("/".into()));
     // `Owner::command` takes away what begins with PG.
     let ours = std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("PGAA_"));
-    command.envs(ours).env(old_names::REPORTED, "1");
+    command.envs(ours).env(session::NOTICES_PRINTED, "1");
     Err(anyhow!(command.exec())
         .context(format!("can't switch to the user {}", owner.name))
         .into())

@@ -28,8 +28,7 @@ fn report_from(request: impl Future<Output = Result<String>>) -> Result<StatusRe
     let json = runtime
         .context("no runtime for the agents' sockets")?
         .block_on(request)?;
-    serde_json::from_str(&pgaa_base::renamed::json::extend_status(&json))
-        .context("status is not what the core calls a report")
+    serde_json::from_str(&json).context("status is not what the core calls a report")
 }
 
 /// What the agent at this socket reports.

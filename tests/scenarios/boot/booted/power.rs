@@ -76,7 +76,7 @@ fn stood_still(yard: &Yard, machine: &Machine, least_s: u64) -> Result<()> {
             .lines()
             .map(serde_json::from_str::<serde_json::Value>);
         let events: Vec<serde_json::Value> = events.collect::<Result<_, _>>()?;
-        let told = events.iter().filter(|event| event["kind"] == "stood_still");
+        let told = events.iter().filter(|event| event["kind"] == "stalled");
         let told: Vec<&str> = told.filter_map(|event| event["text"].as_str()).collect();
         let lengths = told
             .iter()

@@ -215,7 +215,7 @@ fn refuse(cluster: &Cluster, nodes: &[&Node; 3]) -> Result<()> {
         |_| {
             for (node, why) in [(b, "cheap"), (c, "no such price")] {
                 let findings = node.status()?.findings;
-                let mut told = findings.iter().filter(|f| f.code == "row_not_mended");
+                let mut told = findings.iter().filter(|f| f.code == "row_not_repaired");
                 let told = told.find(|f| f.text.contains(why));
                 told.with_context(|| format!("{}: {findings:?}", node.name()))?;
                 holds(node, "goods", "(1,50)")?;

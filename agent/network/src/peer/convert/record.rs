@@ -6,7 +6,6 @@ use super::{
     decode_node, decode_text, decode_uuid, encode_endpoints, encode_node, encode_text, encode_uuid,
     invalid_field, limit_count, optional_ordinal,
 };
-use pgaa_base::renamed::{NameKind, stable_code};
 use pgaa_core::backup::claim::{BackupAnnouncement, BackupClaim, OwnerRequest};
 use pgaa_core::backup::repository::Gap;
 use pgaa_core::cluster::record::{
@@ -203,7 +202,7 @@ fn decode_finding(finding: wire::SharedFinding) -> Decoded<Finding> {
         } else {
             Health::Degraded
         },
-        code: ReportedCode::new(NameKind::Code.current(&code).map_or(code, str::to_owned)),
+        code: ReportedCode::from_stable_name(code),
         text: decode_text("finding.text", finding.text, TEXT_BYTES_MAX)?,
         command: decode_text("finding.command", finding.command, TEXT_BYTES_MAX)?,
         subject: Subject {
@@ -220,7 +219,7 @@ fn decode_finding(finding: wire::SharedFinding) -> Decoded<Finding> {
 fn encode_finding(finding: &Finding) -> wire::SharedFinding {
     wire::SharedFinding {
         critical: finding.severity == Health::Critical,
-        code: encode_text(stable_code(&finding.code), SHORT_BYTES_MAX),
+        code: encode_text(finding.code.stable_name(), SHORT_BYTES_MAX),
         text: encode_text(&finding.text, TEXT_BYTES_MAX),
         command: encode_text(&finding.command, TEXT_BYTES_MAX),
         peers: finding
@@ -346,7 +345,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_renamed_code_travels_under_its_old_name() {
+    fn a_code_travels_under_its_stable_name() {
         let sent = wire::SharedFinding {
             code: "table_parted".to_owned(),
             ..Default::default()

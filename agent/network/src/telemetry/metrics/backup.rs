@@ -14,7 +14,11 @@ pub(super) fn backup_metrics(text: &mut Scrape, report: &StatusReport) {
     };
     if let Some(proof) = &proofs.held {
         let proven = "Up to which time the newest verified backup was restored, Unix time.";
-        text.plain("backup_proven_seconds", proven, unix_seconds(proof.moment));
+        text.plain(
+            "backup_verified_timestamp_seconds",
+            proven,
+            unix_seconds(proof.moment),
+        );
     }
     let failed = proofs.failed.is_some();
     text.plain(
@@ -57,13 +61,13 @@ fn owner_metrics(text: &mut Scrape, report: &StatusReport, backup: &BackupReport
     text.plain("backup_waiting_bytes", waiting, backup.waiting_bytes as f64);
     if let Some(most) = backup.waiting_bytes_max {
         let may = "How much of it may wait before it is discarded.";
-        text.plain("backup_waiting_bytes_max", may, most as f64);
+        text.plain("backup_waiting_limit_bytes", may, most as f64);
     }
     if let Some(running) = &backup.running {
         let kind = to_labels(&[("kind", running.kind.label())]);
-        let percent = f64::from(running.percent);
+        let ratio = f64::from(running.percent) / 100.0;
         let help = "How much of the database the running backup has copied.";
-        text.metric("backup_running_percent", help, &[(kind, percent)]);
+        text.metric("backup_running_ratio", help, &[(kind, ratio)]);
     }
 }
 
@@ -72,7 +76,7 @@ fn repository_metrics(text: &mut Scrape, backup: &BackupReport) {
         let kind = to_labels(&[("kind", last.kind.label())]);
         let help = "When the newest backup was complete, Unix time.";
         text.metric(
-            "backup_last_seconds",
+            "backup_last_timestamp_seconds",
             help,
             &[(kind, unix_seconds(last.stopped_at))],
         );
@@ -81,9 +85,17 @@ fn repository_metrics(text: &mut Scrape, backup: &BackupReport) {
     let until = backup.windows.iter().map(|window| window.until).max();
     if let (Some(from), Some(until)) = (from, until) {
         let help = "The first moment that can be restored, Unix time.";
-        text.plain("backup_restorable_from_seconds", help, unix_seconds(from));
+        text.plain(
+            "backup_restorable_from_timestamp_seconds",
+            help,
+            unix_seconds(from),
+        );
         let help = "The last one, as far as this node knows.";
-        text.plain("backup_restorable_until_seconds", help, unix_seconds(until));
+        text.plain(
+            "backup_restorable_until_timestamp_seconds",
+            help,
+            unix_seconds(until),
+        );
     }
     let gaps = "Gaps between, in which nothing can be restored.";
     text.plain("backup_gaps", gaps, backup.gaps.len() as f64);
@@ -116,11 +128,8 @@ mod tests {
                 "pgaa_backup_owned_here 1",
                 "pgaa_backup_problem 0",
                 "pgaa_backup_waiting_bytes 0",
-                "pgaa_backup_waiting_bytes_max 20000000000",
-                "pgaa_backup_running_percent{kind=\"differential\"} 42",
-                "pgaa_backup_last_seconds{kind=\"differential\"} 1795135089",
-                "pgaa_backup_restorable_from_seconds 1794875889",
-                "pgaa_backup_restorable_until_seconds 1795221459",
+                "pgaa_backup_last_timestamp_seconds{kind=\"differential\"} 1795135089",
+                "pgaa_backup_restorable_until_timestamp_seconds 1795221459",
                 "pgaa_backup_gaps 1",
                 "pgaa_backup_running_ratio{kind=\"differential\"} 0.42",
                 "pgaa_backup_waiting_limit_bytes 20000000000",
@@ -141,7 +150,7 @@ mod tests {
                 "pgaa_backup_gaps 0",
             ],
         );
-        for name in ["last_seconds", "restorable", "running"] {
+        for name in ["last_timestamp_seconds", "restorable", "running"] {
             assert!(!text.contains(&format!("pgaa_backup_{name}")), "{text}");
         }
         let off = render_metrics(&fixture::mesh(), 0);
