@@ -4,7 +4,7 @@
 mod world;
 
 use crate::seeds::{Run, Tally, try_all};
-use pgaa_core::failover::home::{HomeKeeper, HomeKey, Probe, Standing};
+use pgaa_core::failover::home::{HomeKeeper, HomeKey, Standing};
 use rand::RngExt;
 use world::{TICK_MS, World, id};
 
@@ -91,7 +91,7 @@ impl World {
                 self.balancers
                     .iter_mut()
                     .for_each(|it| it.side = usize::from(Some(it.site) == site));
-                return self.balancers[0].key() == HomeKey::Mesh;
+                return self.balancers[0].key == HomeKey::Mesh;
             }
         }
         true
@@ -140,7 +140,7 @@ impl World {
                 self.now_ms
             ));
         }
-        for balancer in self.balancers.iter().filter(|it| it.key() != HomeKey::Mesh) {
+        for balancer in self.balancers.iter().filter(|it| it.key != HomeKey::Mesh) {
             let usable = (0..self.servers())
                 .filter(|it| self.has_server(*it) && self.nodes[*it].side == balancer.side);
             let is_local = |it: &usize| self.nodes[*it].site == Some(balancer.site);
@@ -202,12 +202,6 @@ impl World {
 
 fn unfold(world: &mut World, tally: &mut Tally) -> Result<(), String> {
     world.run(SETTLED_MS);
-    // A balancer that names no site may have begun in the wrong one.
-    let unnamed = world
-        .balancers
-        .iter_mut()
-        .filter(|it| it.probe == Probe::UnnamedSite);
-    unnamed.for_each(|it| it.stale.clear());
     for _ in 0..4 {
         world.maintain();
         world.run(SETTLED_MS);
@@ -263,7 +257,7 @@ fn troubles(seed: u64, traced: bool) -> Run {
         "{} of {} are servers, {:?}, {:?}",
         world.servers(),
         world.nodes.len(),
-        world.balancers[0].probe,
+        world.balancers[0].key,
         world.pace
     );
     world.note(|| layout);
@@ -292,8 +286,6 @@ fn a_home_moves_only_when_it_must_and_only_behind_a_fence() {
 /// The first server retires, and the second is cut off at some point of the hand-over.
 fn interrupted_hand_over(seed: u64, traced: bool) -> Run {
     let mut world = World::new(seed, traced);
-    // A balancer that names no site changes its server without a fence when one falls silent.
-    world.balancers.retain(|it| it.probe != Probe::UnnamedSite);
     world.run(SETTLED_MS);
     world.nodes[0].standing = Standing::Retiring;
     let delay_ms = world.rng.random_range(0..1500);

@@ -50,7 +50,8 @@ pub struct Node {
 
 /// A load balancer and its application.
 pub struct Balancer {
-    pub probe: Probe,
+    /// The home that it asks for.
+    pub key: HomeKey,
     pub site: &'static str,
     pub side: usize,
     /// For each node: its last answer, and how often in a row it has failed.
@@ -62,15 +63,6 @@ pub struct Balancer {
     pub wrote_at: u64,
     /// The writes on a server that lacked an earlier one, as (server, author of the missing write).
     pub stale: Vec<(usize, usize)>,
-}
-
-impl Balancer {
-    pub fn key(&self) -> HomeKey {
-        match &self.probe {
-            Probe::Home(key) => key.clone(),
-            Probe::UnnamedSite | Probe::LastResort => HomeKey::Site(self.site.to_owned()),
-        }
-    }
 }
 
 pub struct World {
@@ -116,10 +108,9 @@ impl World {
         };
         let kind = rng.random_range(0..4);
         let balancer = |site: &'static str| Balancer {
-            probe: match kind {
-                0 => Probe::Home(HomeKey::Mesh),
-                1 => Probe::UnnamedSite,
-                _ => Probe::Home(HomeKey::Site(site.to_owned())),
+            key: match kind {
+                0 => HomeKey::Mesh,
+                _ => HomeKey::Site(site.to_owned()),
             },
             site,
             side: 0,
@@ -281,7 +272,6 @@ impl World {
                     || peer
                         .answered_at
                         .is_some_and(|at| self.now_ms - at <= age_max),
-                is_older: false,
                 is_sick: false,
                 is_enforced: false,
                 message: &peer.message,
@@ -309,15 +299,6 @@ impl World {
             enforced: &[].into(),
             others: &others,
         });
-        for (number, balancer) in self.balancers.iter().enumerate() {
-            if balancer.sessions.contains(&Some(me))
-                && keeper
-                    .unnamed_balancers(now.mono)
-                    .contains(&address(number))
-            {
-                keeper.note_sessions(address(number), now.wall, now.mono);
-            }
-        }
         if before.is_some_and(|it| it.as_ref() != keeper.message(now.mono)) {
             self.note(|| format!("node {me}: {}", describe(keeper.message(now.mono))));
         }
@@ -368,13 +349,13 @@ impl World {
             let keeper = node.keeper.as_mut().filter(|_| node.side == balancer.side);
             let answer = keeper.map(|it| {
                 it.answer_probe(
-                    &balancer.probe,
+                    &Probe::Home(balancer.key.clone()),
                     address(number),
                     |_| Answer::No,
                     Mono(self.now_ms),
                 )
             });
-            let is_by_site = balancer.key() != HomeKey::Mesh;
+            let is_by_site = balancer.key != HomeKey::Mesh;
             let (state, failures) = &mut balancer.checks[index];
             match answer.unwrap_or(Answer::No) {
                 Answer::Yes => {

@@ -307,9 +307,10 @@ impl NodeRecord {
 pub struct HomeAnnouncement {
     /// Should applications write here now?
     pub able: bool,
-    /// The claim to be the home of the mesh; 0: none.
+    /// The term in which the node was the home of the mesh under release 0.6.0 or earlier; 0: none. Releases before 0.6.0 have stored the
+    /// homes nowhere else, so after an upgrade the holder resumes by this term.
     pub mesh: u64,
-    /// The claim to be the home of its site; 0: none.
+    /// The same for the home of its site.
     pub site: u64,
 }
 

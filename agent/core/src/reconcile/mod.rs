@@ -15,7 +15,7 @@ pub mod report;
 pub mod sweep;
 
 use crate::cluster::lifecycle::Stage;
-use crate::cluster::record::{HomeAnnouncement, JoinPhase, NodeRecord};
+use crate::cluster::record::{JoinPhase, NodeRecord};
 use crate::cluster::roster::Roster;
 use crate::ids::NodeId;
 use crate::observed::Observed;
@@ -68,8 +68,7 @@ pub struct RecordUpdate {
     pub version_floor: u64,
     /// Peers must be notified now. Otherwise they get the record with the next exchange.
     pub announce: bool,
-    /// The roster must be stored with this record: a home claim that a restart loses would move
-    /// the home needlessly.
+    /// The roster must be stored with this record, because it is the node's first.
     pub persist: bool,
 }
 
@@ -88,11 +87,10 @@ pub fn record_update(
     };
     let vouched = inputs.roster.and_then(|roster| roster.history.vouched);
     let vouched_version = vouched.map_or(0, |vouched| vouched.version);
-    let claims = |home: &HomeAnnouncement| (home.mesh, home.site);
     Some(RecordUpdate {
         version_floor: previous.map_or(0, |r| r.version).max(vouched_version),
         announce,
-        persist: previous.map(|r| claims(&r.home)) != Some(claims(&record.home)),
+        persist: previous.is_none(),
         record,
     })
 }

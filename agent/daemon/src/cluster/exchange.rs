@@ -180,7 +180,6 @@ pub async fn exchange_rosters(
         debug!("what {} knows was not taken: {error}", peer.short());
         return true;
     }
-    node.cluster.note_exchanged(peer);
     let wanted: BTreeSet<NodeId> = want.into_iter().collect();
     if !wanted.is_empty() {
         let roster = node.cluster.roster().unwrap_or(roster);

@@ -74,7 +74,7 @@ async fn ping_member(node: Arc<FailoverContext>, member: NodeId, address: Socket
         .with_roster(|roster| Release::running(roster.record(member)?, their_generation));
     let is_outdated = release.flatten() == Some(Release::Outdated);
     node.peers.set_outdated(member, is_outdated);
-    if !is_outdated {
+    if !is_outdated && let Some(theirs) = theirs {
         homes.note_reply(member, theirs, asked_at, &pace);
         node.failover
             .answers

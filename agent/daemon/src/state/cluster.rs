@@ -40,8 +40,6 @@ struct Inner {
     /// When each record arrived here.
     arrived: BTreeMap<NodeId, Mono>,
     reachability: Reachability,
-    /// Peers whose records have been compared with ours since the agent started.
-    exchanged: BTreeSet<NodeId>,
     catalogs: BTreeMap<NodeId, Catalog>,
     /// The last roster that refused to merge, for people.
     parted: Option<String>,
@@ -283,19 +281,6 @@ impl ClusterState {
     /// Notes that a peer answered a call, or called.
     pub fn note_answer(&self, node: NodeId, now: Mono) {
         self.lock().reachability.contacts.insert(node, now);
-    }
-
-    /// Notes that a peer's records were compared with ours: from now on we know what it knew.
-    pub fn note_exchanged(&self, node: NodeId) {
-        if self.lock().exchanged.insert(node) {
-            self.changed.notify_one();
-        }
-    }
-
-    /// The peers with which this node has exchanged rosters.
-    #[must_use]
-    pub fn exchanged_with(&self) -> BTreeSet<NodeId> {
-        self.lock().exchanged.clone()
     }
 
     /// Notes that a peer answered a ping.

@@ -29,7 +29,6 @@ pub const HAND_OVER_MAX: Duration = Duration::from_secs(5);
 pub struct PeerHomes {
     /// The member's newest envelope. If an envelope has no message, the previous message is kept.
     pub envelope: HomeEnvelope,
-    pub is_older: bool,
     pub caught_up: CaughtUp,
     is_deciding: bool,
     /// When this node sent the last ping that the member has answered. A ping from the member doesn't prove that it is alive, because the
@@ -55,7 +54,7 @@ impl PeerHomes {
     /// Do this node and the member hear each other? Otherwise neither would acknowledge the other's claim.
     pub fn is_heard(&self, pace: &HomePace, now: Mono) -> bool {
         let hears_us = self.envelope.hears_receiver || self.is_starting();
-        self.has_answered(pace, now) && (self.is_older || self.is_deciding && hears_us)
+        self.has_answered(pace, now) && self.is_deciding && hears_us
     }
 }
 
@@ -129,22 +128,16 @@ impl HomesState {
         if envelope != *known || is_deciding != peer.is_deciding {
             self.woken.notify_one();
         }
-        (peer.envelope, peer.is_deciding, peer.is_older) = (envelope, is_deciding, false);
+        (peer.envelope, peer.is_deciding) = (envelope, is_deciding);
     }
 
     /// A member has answered a ping that was sent at this time.
-    pub fn note_reply(
-        &self,
-        member: NodeId,
-        reply: Option<HomeEnvelope>,
-        sent_at: Mono,
-        pace: &HomePace,
-    ) {
-        let is_older = reply.map(|it| self.note_envelope(member, it)).is_none();
+    pub fn note_reply(&self, member: NodeId, reply: HomeEnvelope, sent_at: Mono, pace: &HomePace) {
+        self.note_envelope(member, reply);
         let mut peers = self.peers.lock();
         let peer = peers.entry(member).or_default();
         let was_silent = !peer.has_answered(pace, self.now());
-        (peer.is_older, peer.answered_at) = (is_older, peer.answered_at.max(Some(sent_at)));
+        peer.answered_at = peer.answered_at.max(Some(sent_at));
         if was_silent && peer.has_answered(pace, self.now()) {
             self.woken.notify_one();
             self.message_changed.notify_one();

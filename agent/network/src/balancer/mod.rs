@@ -28,8 +28,7 @@ global
     hard-stop-after 2s
 ";
 
-/// Only one node says yes to a site's route, except during a partition or in a mesh with agents before 0.6.0. In those cases the balancer
-/// prefers the nodes of its own site.
+/// Only one node says yes to a site's route, except during a partition. The balancer then prefers the nodes of its own site.
 const LOCAL_OPTIONS: &str = " on-marked-up shutdown-backup-sessions";
 const REMOTE_OPTIONS: &str = " backup fastinter 500ms";
 

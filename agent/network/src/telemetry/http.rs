@@ -234,7 +234,7 @@ fn home_response(probe: &Probe, view: &ServedView, age: Duration) -> Response<Fu
         return text_response(StatusCode::OK, "this node\n".to_owned());
     }
     let home = match probe {
-        Probe::UnnamedSite => report.home.site,
+        Probe::OwnSite => report.home.site,
         Probe::Home(HomeKey::Site(name)) if report.home.sites.contains_key(name) => {
             report.home.sites[name]
         }

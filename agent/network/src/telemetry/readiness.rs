@@ -75,7 +75,7 @@ pub fn is_home(report: &StatusReport, age: Duration) -> bool {
     report.home.mesh == Some(report.answered_by.node) && unready_reason(report, age, None).is_none()
 }
 
-/// The question, if it concerns a home. The printed balancers name their site in the query, which agents before 0.6.0 ignore.
+/// The question, if it concerns a home.
 #[must_use]
 pub fn home_probe(uri: &Uri) -> Option<Probe> {
     let site = |name: &str| {
@@ -87,7 +87,7 @@ pub fn home_probe(uri: &Uri) -> Option<Probe> {
         "/home" => Some(Probe::Home(HomeKey::Mesh)),
         "/home/site" => {
             let name = words.find_map(|word| word.strip_prefix("name="));
-            Some(name.map_or(Probe::UnnamedSite, site))
+            Some(name.map_or(Probe::OwnSite, site))
         }
         path => path.strip_prefix("/home/site/").map(site),
     }
@@ -163,7 +163,7 @@ mod tests {
         let site = Some(Probe::Home(HomeKey::Site("São Paulo".to_owned())));
         assert_eq!(probe("/home/site/S%C3%A3o%20Paulo"), site);
         assert_eq!(probe("/home/site?x=1&name=S%C3%A3o%20Paulo"), site);
-        assert_eq!(probe("/home/site"), Some(Probe::UnnamedSite));
+        assert_eq!(probe("/home/site"), Some(Probe::OwnSite));
         assert_eq!(probe("/readyz"), None);
     }
 }

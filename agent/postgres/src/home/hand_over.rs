@@ -23,10 +23,6 @@ pub struct SessionsLeft {
     pub starting: u64,
 }
 
-fn as_texts(addresses: &BTreeSet<IpAddr>) -> Vec<String> {
-    addresses.iter().map(ToString::to_string).collect()
-}
-
 impl Home {
     /// Ends the applications' sessions from `addresses` that use one of `connections`, or are older than `age`.
     ///
@@ -46,7 +42,7 @@ impl Home {
             .row(
                 &sql,
                 &[
-                    &as_texts(addresses),
+                    &Vec::from_iter(addresses.iter().map(IpAddr::to_string)),
                     &clients,
                     &age,
                     &young_age,
@@ -60,24 +56,6 @@ impl Home {
             busy: count("busy")?,
             starting: count("starting")?,
         })
-    }
-
-    /// The start of the oldest session of applications from each of these addresses that has one.
-    pub async fn oldest_sessions(
-        &self,
-        addresses: &BTreeSet<IpAddr>,
-    ) -> Result<Vec<(IpAddr, Wall)>, SqlError> {
-        let (sql, session) = (sql!("oldest_sessions"), self.pool.pooled(Purpose::Lease));
-        let rows = session
-            .rows(&sql, &[&as_texts(addresses), &self.pool.mesh_role])
-            .await?;
-        let entries = rows.iter().map(|row| {
-            Ok((
-                column(sql.name, row, "client_addr")?,
-                Wall(column(sql.name, row, "since_ms")?),
-            ))
-        });
-        entries.collect()
     }
 
     /// Waits for at most `time` until the provider's changes up to `position` are visible, and returns whether they are. `None` if this

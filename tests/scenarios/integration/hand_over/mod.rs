@@ -43,30 +43,28 @@ fn ensure_stays(sites: &TwoSites<'_>, load: &Load, server: usize) -> Result<()> 
 fn planned_stops_lose_no_commit_and_leave_the_other_site_alone() -> Result<()> {
     play("", |sites| {
         let [near, far] = sites.servers;
-        for routing in [Routing::BySite, Routing::Older] {
-            let load = sites.start_load(routing)?;
-            sites.with_restarts(|| near.ask_within(120, &["node", "restart"]))??;
-            sites.await_on(&load, 0, 0)?;
+        let load = sites.start_load(Routing::BySite)?;
+        sites.with_restarts(|| near.ask_within(120, &["node", "restart"]))??;
+        sites.await_on(&load, 0, 0)?;
 
-            near.stop_agent()?;
-            sites.await_on(&load, 0, 1)?;
-            let status = String::from_utf8(far.ask(&["status"])?.stdout)?;
-            ensure!(
-                status.contains("b stands in for the site site0"),
-                "{status}"
-            );
-            near.start_agent()?;
-            sites.await_on(&load, 0, 0)?;
+        near.stop_agent()?;
+        sites.await_on(&load, 0, 1)?;
+        let status = String::from_utf8(far.ask(&["status"])?.stdout)?;
+        ensure!(
+            status.contains("b stands in for the site site0"),
+            "{status}"
+        );
+        near.start_agent()?;
+        sites.await_on(&load, 0, 0)?;
 
-            let [moved, other] = sites.ensure_whole(load)?;
-            ensure!(moved.commits.iter().any(|it| it.server == far.address()));
-            ensure!(
-                other.commits.iter().all(|it| it.server == far.address()),
-                "{other}"
-            );
-            ensure!(other.errors.is_empty(), "{:?}", other.errors);
-            sites.write(RESET)?;
-        }
+        let [moved, other] = sites.ensure_whole(load)?;
+        ensure!(moved.commits.iter().any(|it| it.server == far.address()));
+        ensure!(
+            other.commits.iter().all(|it| it.server == far.address()),
+            "{other}"
+        );
+        ensure!(other.errors.is_empty(), "{:?}", other.errors);
+        sites.write(RESET)?;
         let load = sites.start_load(Routing::BySite)?;
         near.order(&["node", "leave"])?;
         sites.await_on(&load, 0, 1)?;
@@ -83,31 +81,31 @@ fn planned_stops_lose_no_commit_and_leave_the_other_site_alone() -> Result<()> {
 fn a_server_that_returns_gets_its_site_back_only_when_it_has_caught_up() -> Result<()> {
     play("", |sites| {
         let near = sites.servers[0];
-        for routing in [Routing::BySite, Routing::Older] {
-            let mut load = sites.start_load(routing)?;
-            near.stop_postgres()?;
-            sites.await_stand_in(&load)?;
-            sites
-                .cluster
-                .net
-                .cut(near.name(), sites.servers[1].name())?;
-            near.start_postgres()?;
-            // It reaches the witness and its balancer, but not the stand-in.
-            ensure_stays(sites, &load, 1)?;
-            let lock = block_tenant(sites, 0)?;
-            sites.cluster.net.heal()?;
-            ensure_stays(sites, &load, 1)?;
-            for _ in (0..3).filter(|_| routing == Routing::BySite) {
-                sites.restart_balancer(&mut load, 0)?;
-                sleep(seconds(3));
-                sites.await_on(&load, 0, 1)?;
-            }
-            drop(lock);
-            sites.await_on(&load, 0, 0)?;
-            sites.ensure_whole(load)?;
-            sites.write(RESET)?;
+        let mut load = sites.start_load(Routing::BySite)?;
+        near.stop_postgres()?;
+        sites.await_stand_in(&load)?;
+        sites
+            .cluster
+            .net
+            .cut(near.name(), sites.servers[1].name())?;
+        near.start_postgres()?;
+        // It reaches the witness and its balancer, but not the stand-in.
+        ensure_stays(sites, &load, 1)?;
+        let lock = block_tenant(sites, 0)?;
+        sites.cluster.net.heal()?;
+        ensure_stays(sites, &load, 1)?;
+        for _ in 0..3 {
+            sites.restart_balancer(&mut load, 0)?;
+            sleep(seconds(3));
+            sites.await_on(&load, 0, 1)?;
         }
-        Ok(())
+        // Without a name, each server answers for the home of its own site.
+        ensure!(sites.probe(0, 0, "/home/site")? != "200");
+        ensure!(sites.probe(1, 1, "/home/site")? == "200");
+        drop(lock);
+        sites.await_on(&load, 0, 0)?;
+        ensure!(sites.probe(0, 0, "/home/site")? == "200");
+        sites.ensure_whole(load).map(drop)
     })
 }
 
@@ -176,48 +174,45 @@ fn a_site_that_is_cut_off_keeps_writing_also_across_a_restart() -> Result<()> {
 fn unsent_commits_that_conflict_with_the_stand_in_are_incidents() -> Result<()> {
     play("", |sites| {
         let [near, far] = sites.servers;
-        for routing in [Routing::BySite, Routing::Older] {
-            let load = sites.start_load(routing)?;
+        let load = sites.start_load(Routing::BySite)?;
+        sites
+            .cluster
+            .net
+            .partition(&[&[near.name()], &[far.name(), sites.witness.name()]])?;
+        sleep(seconds(2));
+        near.kill9_all()?;
+        sites.await_on(&load, 0, 1)?;
+        // The application writes on the stand-in, which lacks its last commits.
+        sleep(seconds(2));
+        let [lossy, whole] = load.stop()?;
+        sites.cluster.net.heal()?;
+        near.start_postgres()?;
+        near.start_agent()?;
+        sites.await_rest()?;
+        ensure!(sites.check(&lossy).is_err(), "nothing has conflicted");
+        sites.check(&whole)?;
+        for server in sites.servers {
             sites
                 .cluster
-                .net
-                .partition(&[&[near.name()], &[far.name(), sites.witness.name()]])?;
-            sleep(seconds(2));
-            near.kill9_all()?;
-            sites.await_on(&load, 0, 1)?;
-            // The sessions of an older file are noticed once a second.
-            sleep(seconds(2));
-            let [lossy, whole] = load.stop()?;
-            sites.cluster.net.heal()?;
-            near.start_postgres()?;
-            near.start_agent()?;
-            sites.await_rest()?;
-            ensure!(sites.check(&lossy).is_err(), "nothing has conflicted");
-            sites.check(&whole)?;
-            for server in sites.servers {
-                sites
-                    .cluster
-                    .eventually(RECOVERY_MAX, "status shows it", |_| {
-                        server.tells("late_commits", "former home")
-                    })?;
-            }
-            // Each names a row of that tenant, and an invoice that lost can be read.
-            let incidents = "select bool_and(key[1] = '0'), bool_or(relation = 'public.invoice' and lost_row ->> 'request' is not null)
-                               from pgaa.open_incidents() where kind = 'late'";
-            ensure!(
-                near.sql(incidents)? == "t|t",
-                "{}",
-                near.order(&["conflict", "show"])?
-            );
-            far.order(&["conflict", "accept", "--all"])?;
-            sites.write(RESET)?;
-            sites
-                .cluster
-                .eventually(RECOVERY_MAX, "all are decided", |_| {
-                    ensure!(near.sql("select count(*) from pgaa.open_incidents()")? == "0");
-                    Ok(())
+                .eventually(RECOVERY_MAX, "status shows it", |_| {
+                    server.tells("late_commits", "former home")
                 })?;
         }
+        // Each names a row of that tenant, and an invoice that lost can be read.
+        let incidents = "select bool_and(key[1] = '0'), bool_or(relation = 'public.invoice' and lost_row ->> 'request' is not null)
+                               from pgaa.open_incidents() where kind = 'late'";
+        ensure!(
+            near.sql(incidents)? == "t|t",
+            "{}",
+            near.order(&["conflict", "show"])?
+        );
+        far.order(&["conflict", "accept", "--all"])?;
+        sites
+            .cluster
+            .eventually(RECOVERY_MAX, "all are decided", |_| {
+                ensure!(near.sql("select count(*) from pgaa.open_incidents()")? == "0");
+                Ok(())
+            })?;
         Ok(())
     })
 }

@@ -23,8 +23,6 @@ use std::time::Duration;
 pub enum Routing {
     /// `balancer --site`
     BySite,
-    /// The same as 0.5.0 printed it, which doesn't name the site.
-    Older,
     /// `balancer`: all write on the home of the mesh.
     OneHome,
 }
@@ -101,13 +99,8 @@ impl TwoSites<'_> {
     fn start_balancer(&self, site: usize, routing: Routing) -> Result<Daemon> {
         let name = format!("site{site}");
         let arguments = ["balancer", "haproxy.cfg", "--site", &name];
-        let mut file =
+        let file =
             self.servers[0].order(&arguments[..if routing == Routing::OneHome { 2 } else { 4 }])?;
-        if routing == Routing::Older {
-            file = file
-                .replace(&format!("?name={name}"), "")
-                .replace("backup fastinter", "backup inter 1s fastinter");
-        }
         start_haproxy(&(file + "\n"), self.hosts[site], &[])
     }
 
@@ -145,7 +138,7 @@ impl TwoSites<'_> {
             .eventually(RECOVERY_MAX, "both sites write", |_| {
                 load.tenants.iter().try_for_each(|it| it.server().map(drop))
             })?;
-        // The agents learn a balancer's site from its sessions, once a second.
+        // An agent counts an address as a balancer only after several probes.
         sleep(Duration::from_secs(3));
         Ok(load)
     }

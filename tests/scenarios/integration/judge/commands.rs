@@ -141,7 +141,7 @@ impl Round {
         let routings = [
             Routing::BySite,
             Routing::BySite,
-            Routing::Older,
+            Routing::BySite,
             Routing::OneHome,
         ];
         let routing = *routings.choose(&mut random).context("no routing")?;
@@ -177,13 +177,11 @@ impl Round {
         match fault {
             Fault::Crash | Fault::Frozen | Fault::Unplugged => wrote_on(victim),
             Fault::SiteCut => wrote_on(1 - site),
-            // An older file takes the other site's server as soon as its own doesn't answer.
-            Fault::AgentKilled => self.routing == Routing::Older && wrote_on(victim),
-            // To the other server, a restart of the agent without a hand-over looks like a crash.
-            Fault::LinkCut => {
-                self.routing == Routing::Older && self.command.0 == Command::AgentRestart
-            }
-            Fault::CleanStop | Fault::WitnessCut | Fault::Backlog => false,
+            Fault::AgentKilled
+            | Fault::LinkCut
+            | Fault::CleanStop
+            | Fault::WitnessCut
+            | Fault::Backlog => false,
         }
     }
 }

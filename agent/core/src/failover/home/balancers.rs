@@ -24,19 +24,19 @@ const PERIOD_MIN: Duration = Duration::from_millis(500);
 /// A hand-over doesn't wait for a balancer that asks less often than HAProxy does by default, which is every 2 s.
 const PERIOD_MAX: Duration = Duration::from_millis(2500);
 
-/// How many equal answers a balancer must get before this node relies on its reaction.
+/// How many refusals a balancer must get before this node relies on its reaction.
 ///
 /// One answer may be lost, and a balancer tolerates one failed check. The third probe shows that the balancer has acted on the first two
 /// answers.
-const ANSWERS_MIN: u32 = 3;
+const REFUSALS_MIN: u32 = 3;
 
 /// The question of a load balancer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Probe {
     /// Does this node serve the given home?
     Home(HomeKey),
-    /// Is this node the home of any site? The balancer doesn't name its own site.
-    UnnamedSite,
+    /// Does this node serve the home of its own site?
+    OwnSite,
     /// Does this node take writes from a balancer that finds no home?
     LastResort,
 }
@@ -69,18 +69,15 @@ pub(super) struct Balancer {
     last_at: Mono,
     probes: u32,
     period: Option<Duration>,
-    /// `refusals` counts the refusals since the last yes. `consents` counts the yeses since the last refusal.
+    /// The refusals since the last yes.
     refusals: u32,
-    consents: u32,
     /// Has the balancer returned after a gap in its probes, with no fence since then?
     pub has_returned: bool,
     pub is_admitted: bool,
     /// Has it got a yes since its sessions were last ended?
     pub may_have_sessions: bool,
-    /// Was its last question [`Probe::UnnamedSite`]?
-    pub is_unnamed: bool,
-    /// Has the balancer asked [`Probe::LastResort`]? The balancer configurations that pgaa prints do that.
-    pub is_printed: bool,
+    /// Was its last question [`Probe::OwnSite`]? Such a balancer may list only the servers of one site.
+    pub is_local: bool,
 }
 
 impl Balancer {
@@ -124,10 +121,9 @@ impl Balancer {
 
     pub fn note_answer(&mut self, answer: Answer) {
         if answer == Answer::Yes {
-            (self.refusals, self.consents) = (0, self.consents.saturating_add(1));
-            self.may_have_sessions = true;
+            (self.refusals, self.may_have_sessions) = (0, true);
         } else {
-            (self.refusals, self.consents) = (self.refusals.saturating_add(1), 0);
+            self.refusals = self.refusals.saturating_add(1);
         }
     }
 
@@ -136,7 +132,7 @@ impl Balancer {
     pub fn is_turned_away(&self, now: Mono) -> bool {
         let is_gone =
             !self.has_asked_within(TIMED_OUT, now) || self.probes == 1 && !self.is_asking(now);
-        self.refusals >= ANSWERS_MIN || is_gone || self.period > Some(PERIOD_MAX)
+        self.refusals >= REFUSALS_MIN || is_gone || self.period > Some(PERIOD_MAX)
     }
 }
 
@@ -166,8 +162,6 @@ impl BalancerLog {
             first_at: now,
             last_at: now,
             probes: 1,
-            // A new balancer counts as having acted on a yes. Until this node refuses it, the balancer has no reason to use another node.
-            consents: ANSWERS_MIN,
             ..Balancer::default()
         };
         let entry = self
@@ -191,14 +185,6 @@ impl BalancerLog {
         self.of(key).any(|(_, it)| it.may_have_sessions)
     }
 
-    /// Have all balancers that ask for this home without naming their site acted on a yes from this node?
-    pub fn has_been_found(&self, key: &HomeKey, now: Mono) -> bool {
-        let mut unnamed = self
-            .of(key)
-            .filter(|(_, it)| it.is_unnamed && it.has_asked_within(TIMED_OUT, now));
-        unnamed.all(|(_, it)| it.consents >= ANSWERS_MIN)
-    }
-
     /// The home that the balancer at `address` asks for now. If it asks for several homes, a site's home is returned.
     pub fn home_of(&self, address: IpAddr, now: Mono) -> Option<HomeKey> {
         let mut entries = self.0.iter().rev();
@@ -208,21 +194,10 @@ impl BalancerLog {
     }
 
     /// The balancers that ask now, and are expected to ask every server.
-    ///
-    /// A balancer that names no site is left out, unless pgaa has printed its configuration. It may list only its own site's servers on
-    /// purpose.
     pub fn of_all_servers(&self, now: Mono) -> BTreeSet<IpAddr> {
         let entries = self.0.iter();
-        let wide = entries
-            .filter(|(_, it)| (it.is_printed || !it.is_unnamed) && it.asking_for(now).is_some());
+        let wide = entries.filter(|(_, it)| !it.is_local && it.asking_for(now).is_some());
         wide.map(|((_, address), _)| *address).collect()
-    }
-
-    /// The balancers that ask now without naming a site.
-    pub fn unnamed(&self, now: Mono) -> BTreeSet<IpAddr> {
-        let entries = self.0.iter();
-        let unnamed = entries.filter(|(_, it)| it.is_unnamed && it.asking_for(now).is_some());
-        unnamed.map(|((_, address), _)| *address).collect()
     }
 }
 

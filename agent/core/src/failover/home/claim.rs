@@ -23,7 +23,7 @@ pub(super) struct Claim {
 impl Home {
     /// The members whose commits a claim needs.
     fn writers<'a>(&self, inputs: &'a HomeInputs<'_>) -> impl Iterator<Item = &'a HomeMember<'a>> {
-        let has_written = |it: &&HomeMember<'_>| it.is_older || it.view(&self.key).is_unfenced;
+        let has_written = |it: &&HomeMember<'_>| it.view(&self.key).is_unfenced;
         let is_forced = self.request == Some(Request::Force);
         let silent_holder = self.holder(inputs).filter(|it| !it.is_heard);
         let writers = inputs
@@ -92,7 +92,7 @@ impl Home {
             claim: claim.tenure,
             is_closed: true,
         });
-        let mut members = inputs.heard_servers().filter(|it| !it.is_older);
+        let mut members = inputs.heard_servers();
         if let Some(open) = members.find(|it| it.view(&self.key).acknowledgement != closed) {
             self.obstacle = Some(HomeObstacle::Open(open.node));
             claim.closed_at = None;

@@ -1,7 +1,7 @@
 //! Closes a home on this node so that another node can take it: stops serving, refuses the load balancers, and has their sessions ended.
 
 use super::balancers::{Balancer, BalancerLog};
-use super::members::{HomeInputs, HomeMember};
+use super::members::HomeInputs;
 use super::message::{Acknowledgement, HomeKey};
 use super::state::Home;
 use crate::time::Mono;
@@ -37,22 +37,8 @@ impl Home {
         let is_superseded = self
             .holder(inputs)
             .is_some_and(|it| !self.prefers(&inputs.me, it));
-        // The holder yields to a claim only after the other members refuse the home's balancers. Otherwise a balancer that names no site
-        // would turn to one of those members.
-        let yields = self.rival_claim(inputs).is_some_and(|claim| {
-            let has_refused = |member: &HomeMember<'_>| {
-                let view = member.view(&self.key);
-                member.is_older
-                    || view.is_serving
-                    || view.acknowledgement.is_some_and(|it| it.claim == claim)
-            };
-            Some(claim) > self.claim.map(|it| it.tenure) && inputs.heard_servers().all(has_refused)
-        });
-        !inputs.standing.can_serve()
-            || self.lacks_majority(inputs)
-            || self.is_left_to_older
-            || is_superseded
-            || yields
+        let yields = self.rival_claim(inputs) > self.claim.map(|it| it.tenure);
+        !inputs.standing.can_serve() || self.lacks_majority(inputs) || is_superseded || yields
     }
 
     /// Refuses the home's balancers and has their sessions ended. That is needed during a claim, and after another node has become the

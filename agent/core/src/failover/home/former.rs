@@ -44,7 +44,7 @@ impl Home {
             };
             let is_enforced = member.is_heard && member.standing() == Standing::Enforced;
             self.followed
-                .extend((is_enforced || member.may_have_server()).then_some(*node));
+                .extend((is_enforced || member.has_server()).then_some(*node));
             if !member.is_heard || !is_enforced && is_unfenced && member.view(key).is_unfenced {
                 self.returned_since.remove(node);
                 return true;

@@ -7,7 +7,6 @@ use super::members::{HomeInputs, HomeMember};
 use super::message::{HomeKey, HomeMessage, Standing};
 use super::route::Route;
 use super::state::{Home, HomeObstacle, Request, StoredHome};
-use super::unnamed::UnnamedBalancers;
 use crate::ids::NodeId;
 use crate::time::{Mono, Wall};
 use crate::timer::LongTimer;
@@ -30,8 +29,6 @@ pub struct StoredHomes {
     homes: Vec<(HomeKey, StoredHome)>,
     /// The other servers that answered at the last step.
     heard: BTreeSet<NodeId>,
-    /// See [`HomeMessage::site_balancers`].
-    site_balancers: BTreeSet<IpAddr>,
 }
 
 /// All homes, as one node sees them.
@@ -48,10 +45,6 @@ pub struct HomeKeeper {
     valid_until: Mono,
     /// How long this node must be silent before another takes over.
     failover_time: Duration,
-    unnamed: UnnamedBalancers,
-    /// The sites whose homes are not affected by a hand-over now. If a balancer of such a site names no site, the home of any site says yes
-    /// to it.
-    undisturbed: BTreeSet<HomeKey>,
     has_successor: bool,
     /// See [`HomeInputs::enforced`].
     enforced: BTreeSet<HomeKey>,
@@ -83,8 +76,6 @@ impl HomeKeeper {
             own_site: HomeKey::Mesh,
             valid_until: Mono(0),
             failover_time: Duration::ZERO,
-            unnamed: UnnamedBalancers::new(&stored.site_balancers, now),
-            undisturbed: BTreeSet::new(),
             has_successor: false,
             enforced: BTreeSet::new(),
             absent: None,
@@ -125,7 +116,7 @@ impl HomeKeeper {
                 ..*inputs
             };
             home.step(&inputs, &mut self.log);
-            let view = home.view(&inputs, &self.log);
+            let view = home.view(&inputs);
             self.servers.insert(key.clone(), home.server(&inputs));
             self.message.homes.insert(key.clone(), view);
         }
@@ -136,7 +127,6 @@ impl HomeKeeper {
             .any(|it| it.standing() == Standing::Able);
         self.failover_time = inputs.pace.answer_age_max + inputs.pace.silent_max;
         self.valid_until = now.plus(self.failover_time);
-        self.locate_balancers(inputs);
         self.compare_balancers(inputs);
     }
 
@@ -163,72 +153,14 @@ impl HomeKeeper {
 
     /// Disregards the gaps in the balancers' probes while all servers answer, because the servers' messages then show which of them has
     /// served.
-    ///
-    /// The exception is a balancer of this site that names no site. Only such a balancer can have used another server unnoticed.
     fn forgive_gaps(&mut self, inputs: &HomeInputs<'_>) {
         for home in self.homes.values().filter(|_| inputs.hears_all_servers()) {
             if home.serving.is_some() && home.rivals(inputs).next().is_some() {
                 continue;
             }
-            for (address, balancer) in self.log.of_mut(&home.key) {
-                balancer.has_returned &= self.unnamed.is_own(address);
+            for (_, balancer) in self.log.of_mut(&home.key) {
+                balancer.has_returned = false;
             }
-        }
-    }
-
-    fn locate_balancers(&mut self, inputs: &HomeInputs<'_>) {
-        let is_undisturbed = |home: &&Home| match home.holder(inputs) {
-            _ if home.is_left_to_older => true,
-            _ if home.claim.is_some() || home.rival_claim(inputs).is_some() => false,
-            Some(holder) if holder.is_heard => {
-                holder.is_preferred(&home.key)
-                    && holder.standing() == Standing::Able
-                    && holder.view(&home.key).is_found
-            }
-            Some(_) => home.second_hand(inputs).next().is_none() && home.serving.is_none(),
-            None => home.serving.is_some() && home.key == self.own_site,
-        };
-        let sites = self.homes.values().filter(|it| it.key != HomeKey::Mesh);
-        self.undisturbed = sites
-            .filter(is_undisturbed)
-            .map(|it| it.key.clone())
-            .collect();
-        let is_undisturbed =
-            |site: &str| self.undisturbed.contains(&HomeKey::Site(site.to_owned()));
-        let is_at_rest = inputs
-            .others
-            .iter()
-            .any(|it| it.site.is_some() && it.site != inputs.me.site)
-            && inputs.hears_all_servers()
-            && inputs
-                .everyone()
-                .all(|it| !it.is_older && it.site.is_none_or(is_undisturbed));
-        self.unnamed.update(inputs, is_at_rest);
-        self.message.site_balancers = self.unnamed.own();
-    }
-
-    /// The balancers that name no site, and whose sessions the caller must report with [`HomeKeeper::note_sessions`].
-    #[must_use]
-    pub fn unnamed_balancers(&self, now: Mono) -> BTreeSet<IpAddr> {
-        let mut addresses = self.log.unnamed(now);
-        addresses.retain(|it| self.unnamed.is_watched(*it));
-        addresses
-    }
-
-    /// Records that the balancer at `address`, which names no site, has sessions on this node. The oldest session started at `since`.
-    pub fn note_sessions(&mut self, address: IpAddr, since: Wall, now: Mono) {
-        if self.is_serving(&self.own_site) {
-            self.unnamed.note_sessions(address, now);
-        }
-        // If the balancer belongs to another site whose home this node doesn't serve, its sessions have come here without a hand-over.
-        let home = self
-            .unnamed
-            .foreign_site(address)
-            .and_then(|key| self.homes.get_mut(key));
-        if let Some(home) = home.filter(|it| it.serving.is_none())
-            && let Some(latest) = home.stored.latest
-        {
-            home.note_unfenced_holder(latest.node, since);
         }
     }
 
@@ -242,43 +174,19 @@ impl HomeKeeper {
     ) -> Answer {
         let key = match probe {
             Probe::Home(key) => key.clone(),
-            Probe::UnnamedSite => self
-                .unnamed
-                .foreign_site(from)
-                .unwrap_or(&self.own_site)
-                .clone(),
+            Probe::OwnSite => self.own_site.clone(),
             Probe::LastResort => return self.answer_last_resort(from, by_lease, now),
         };
-        let is_unnamed = *probe == Probe::UnnamedSite;
-        let route = self.route(&key, is_unnamed);
+        let route = self.route(&key);
         let known = Some(&key).filter(|it| self.homes.contains_key(it));
         let known = known.unwrap_or(&self.own_site);
         let by_lease = self.is_enforced(known).then(|| by_lease(known));
-        let needs_fence = self.unnamed.is_own(from);
-        let harmless_gap = if is_unnamed {
-            Duration::ZERO
-        } else {
-            self.failover_time
-        };
-        let balancer = self.log.note_probe((key, from), harmless_gap, now);
-        balancer.is_unnamed = is_unnamed;
+        let balancer = self.log.note_probe((key, from), self.failover_time, now);
+        balancer.is_local = *probe == Probe::OwnSite;
         let answer = by_lease.unwrap_or_else(|| match route {
             Route::Serve(_) if now > self.valid_until => Answer::Avoid,
-            Route::Serve(admission) => {
-                let is_immediate = |it: &Duration| needs_fence && it.is_zero();
-                let returned = admission.returned.filter(|it| !is_immediate(it));
-                match balancer.admit(
-                    Admission {
-                        returned,
-                        ..admission
-                    },
-                    now,
-                ) {
-                    true => Answer::Yes,
-                    false => Answer::No,
-                }
-            }
-            Route::LastResort => Answer::No,
+            Route::Serve(admission) if balancer.admit(admission, now) => Answer::Yes,
+            Route::Serve(_) | Route::LastResort => Answer::No,
             Route::Refuse(answer) => answer,
         });
         balancer.note_answer(answer);
@@ -287,20 +195,15 @@ impl HomeKeeper {
 
     /// The route for a balancer that asks for the home `key`. If the mesh keeps no home for the balancer's site, this node answers as it
     /// does for its own site.
-    fn route(&self, key: &HomeKey, is_unnamed: bool) -> Route {
-        let home = self.homes.get(key);
-        let is_kept = home.is_some_and(|it| {
-            !(it.is_left_to_older || is_unnamed && self.undisturbed.contains(key))
-        });
-        match home {
-            Some(home) if is_kept || *key == self.own_site => home.route,
-            Some(_) | None if self.is_serving(&self.own_site) => Route::Serve(Admission {
+    fn route(&self, key: &HomeKey) -> Route {
+        match self.homes.get(key) {
+            Some(home) => home.route,
+            None if self.is_serving(&self.own_site) => Route::Serve(Admission {
                 new: Some(Duration::ZERO),
-                // The balancer's own site may be about to hand its home over. A gap in the probes is disregarded as soon as all servers
-                // answer.
+                // A balancer that returns after a gap may have used a server that is silent now.
                 returned: Some(self.failover_time * 2),
             }),
-            Some(_) | None => self
+            None => self
                 .homes
                 .get(&self.own_site)
                 .map_or(Route::Refuse(Answer::No), |it| it.route),
@@ -318,8 +221,6 @@ impl HomeKeeper {
         now: Mono,
     ) -> Answer {
         let key = self.log.home_of(from, now).unwrap_or(HomeKey::Mesh);
-        let own = self.log.of_mut(&key).filter(|it| it.0 == from);
-        own.for_each(|(_, it)| it.is_printed = true);
         if self.is_enforced(&key) {
             return by_lease(&key);
         }
@@ -374,7 +275,6 @@ impl HomeKeeper {
                 .map(|(key, it)| (key.clone(), it.stored.clone()))
                 .collect(),
             heard: self.heard.clone(),
-            site_balancers: self.unnamed.own(),
         }
     }
 
@@ -382,13 +282,6 @@ impl HomeKeeper {
     #[must_use]
     pub fn servers(&self) -> &BTreeMap<HomeKey, Option<NodeId>> {
         &self.servers
-    }
-
-    /// The term in which `me` holds a home. The node publishes that term in its member record.
-    #[must_use]
-    pub fn term_of(&self, key: &HomeKey, me: NodeId) -> Option<u64> {
-        let latest = self.homes.get(key)?.stored.latest?;
-        (latest.node == me).then_some(latest.term)
     }
 
     /// Should the next step follow soon?

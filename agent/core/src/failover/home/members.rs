@@ -30,15 +30,13 @@ pub struct HomeMember<'a> {
     pub site: Option<&'a str>,
     /// Does its agent answer? The deciding node does.
     pub is_heard: bool,
-    /// Is its agent older than 0.6.0? Such an agent sends no message, ends no session, and stands in for no site.
-    pub is_older: bool,
     /// Does its server fail the deciding node's probes?
     pub is_sick: bool,
     /// Does this member report that a lease decides the home that is being considered? The keeper sets this field for each home in turn.
     pub is_enforced: bool,
     /// Its last message.
     pub message: &'a HomeMessage,
-    /// The homes that the member claims in its member record. Agents before 0.6.0 rely on those claims.
+    /// The home section of its member record.
     pub announcement: HomeAnnouncement,
     /// How much of its commits the deciding node has applied.
     pub caught_up: CaughtUp,
@@ -54,26 +52,18 @@ impl HomeMember<'_> {
     }
 
     pub(super) fn standing(&self) -> Standing {
-        match (self.is_older, self.announcement.able) {
-            (false, _) if self.is_enforced => Standing::Enforced,
-            (false, _) => self.message.standing,
-            (true, true) => Standing::Able,
-            (true, false) => Standing::Down,
+        if self.is_enforced {
+            Standing::Enforced
+        } else {
+            self.message.standing
         }
     }
 
     pub(super) fn view(&self, key: &HomeKey) -> HomeView {
-        if self.is_older {
-            let is_serving = self.announcement.able && self.announced(key).is_some();
-            return HomeView {
-                is_serving,
-                ..HomeView::default()
-            };
-        }
         self.message.homes.get(key).copied().unwrap_or_default()
     }
 
-    /// The tenure of this home that the member announces in its member record.
+    /// The tenure of this home that the member's record has. See [`HomeAnnouncement::mesh`].
     pub(super) fn announced(&self, key: &HomeKey) -> Option<Tenure> {
         let term = match key {
             HomeKey::Mesh => self.announcement.mesh,
@@ -90,12 +80,7 @@ impl HomeMember<'_> {
     pub(super) fn has_server(&self) -> bool {
         let standing = self.standing();
         let runs = standing.can_serve() || standing == Standing::Unable;
-        self.is_heard && runs && !self.is_sick && !self.is_older
-    }
-
-    /// Is it worth trying to read its position?
-    pub(super) fn may_have_server(&self) -> bool {
-        self.has_server() || self.is_heard && self.is_older
+        self.is_heard && runs && !self.is_sick
     }
 
     /// Has the deciding node applied the member's commits from before `time`? If the member's server is down, the commits that any node has
@@ -148,7 +133,7 @@ impl<'a> HomeInputs<'a> {
     /// Do more than half of the servers run, counting this node's?
     pub(super) fn has_most_servers(&self) -> bool {
         let servers = self.others.iter().filter(|it| it.site.is_some());
-        let running = servers.clone().filter(|it| it.may_have_server()).count();
+        let running = servers.clone().filter(|it| it.has_server()).count();
         is_majority(running + 1, servers.count() + 1)
     }
 

@@ -42,7 +42,7 @@ impl fmt::Display for HomeKey {
 pub struct Tenure {
     /// The term. It is higher than every term that the node knew when it made its claim.
     pub term: u64,
-    /// The node's ordinal. Of two tenures in one term, the lower ordinal wins, as it does for agents before 0.6.0.
+    /// The node's ordinal. Of two tenures in one term, the lower ordinal wins.
     pub ordinal: u16,
     /// The node.
     pub node: NodeId,
@@ -106,8 +106,6 @@ pub struct HomeView {
     pub acknowledgement: Option<Acknowledgement>,
     /// Does it say yes to load balancers?
     pub is_serving: bool,
-    /// Have all load balancers that name no site acted on the member's yes?
-    pub is_found: bool,
     /// May the home's applications have committed changes on this member that the holder has not applied?
     pub is_unfenced: bool,
     /// Does the holder's agent answer this member?
@@ -125,8 +123,6 @@ pub struct HomeMessage {
     pub standing: Standing,
     /// Its view of each home.
     pub homes: BTreeMap<HomeKey, HomeView>,
-    /// The load balancers of its site that don't name a site when they ask.
-    pub site_balancers: BTreeSet<IpAddr>,
     /// The load balancers that ask this member, and that are expected to ask every server.
     pub balancers: BTreeSet<IpAddr>,
 }

@@ -15,7 +15,6 @@ mod message;
 mod route;
 mod state;
 mod takeover;
-mod unnamed;
 
 pub use balancers::{Answer, Probe};
 pub use closing::SessionsToEnd;

@@ -78,9 +78,6 @@ pub(super) struct Home {
     pub route: Route,
     /// Is this node the holder, while it hears no majority of the members and at least one server is silent?
     pub is_isolated: bool,
-    /// Is this the home of another site that has an agent before 0.6.0? Such an agent doesn't hand its site's home over, so no other site
-    /// stands in for it.
-    pub is_left_to_older: bool,
 }
 
 impl Home {
@@ -109,7 +106,6 @@ impl Home {
             obstacle: None,
             route: Route::Refuse(Answer::Avoid),
             is_isolated: false,
-            is_left_to_older: false,
         }
     }
 
@@ -132,14 +128,13 @@ impl Home {
         }
     }
 
-    pub fn view(&self, inputs: &HomeInputs<'_>, log: &BalancerLog) -> HomeView {
+    pub fn view(&self, inputs: &HomeInputs<'_>) -> HomeView {
         HomeView {
             is_enforced: inputs.standing == Standing::Enforced,
             latest: self.stored.latest,
             claim: self.claim.map(|it| it.tenure),
             acknowledgement: self.acknowledgement,
             is_serving: self.serving.is_some(),
-            is_found: self.serving.is_some() && log.has_been_found(&self.key, inputs.now.mono),
             is_unfenced: self.stored.is_unfenced,
             hears_holder: self.holder(inputs).is_some_and(|it| it.is_heard),
             is_holder_serving: self.holder(inputs).is_some_and(|it| self.is_served_by(it)),
@@ -206,7 +201,7 @@ impl Home {
     }
 
     pub fn is_eligible(&self, inputs: &HomeInputs<'_>) -> bool {
-        inputs.standing == Standing::Able && !self.lacks_majority(inputs) && !self.is_left_to_older
+        inputs.standing == Standing::Able && !self.lacks_majority(inputs)
     }
 
     fn learn(&mut self, inputs: &HomeInputs<'_>) {
@@ -236,9 +231,6 @@ impl Home {
         self.has_heard_all |= inputs.hears_all_servers();
         self.is_isolated =
             self.is_holder(inputs) && !inputs.hears_all_servers() && !inputs.hears_most(|_| true);
-        let is_older = |it: &HomeMember<'_>| it.is_older && it.is_preferred(&self.key);
-        self.is_left_to_older =
-            !inputs.me.is_preferred(&self.key) && inputs.others.iter().any(is_older);
     }
 
     fn fall_behind(&mut self, now: Mono) {
@@ -275,7 +267,7 @@ impl Home {
         } else if holder.caught_up.with_server >= Some(self.behind_since) {
             self.stored.is_behind = false;
         }
-        if self.stored.is_behind && holder.may_have_server() && inputs.standing.can_serve() {
+        if self.stored.is_behind && holder.has_server() && inputs.standing.can_serve() {
             self.followed.insert(holder.node);
         }
     }

@@ -28,9 +28,6 @@ const STEP_PERIOD: Duration = Duration::from_millis(50);
 pub async fn run(node: Arc<FailoverContext>) {
     await_same_state(&node).await;
     let mut runner = Runner::default();
-    runner
-        .tasks
-        .spawn(sessions::locate_balancers(Arc::clone(&node)));
     let homes = &node.failover.homes;
     loop {
         step(&node);
@@ -149,7 +146,7 @@ fn step(node: &FailoverContext) {
         health.is_reachable() && !health.keeps_up() && !health.is_ambiguous
     };
     let sick: Vec<NodeId> = answering.iter().copied().filter(is_sick).collect();
-    let (exchanged, peers) = (node.cluster.exchanged_with(), homes.peers.lock());
+    let peers = homes.peers.lock();
     let (unknown, no_message, now) = (
         PeerHomes::default(),
         HomeMessage::default(),
@@ -157,14 +154,11 @@ fn step(node: &FailoverContext) {
     );
     let members = listed.iter().map(|it| {
         let peer = peers.get(&it.node).unwrap_or(&unknown);
-        // An agent before 0.6.0 publishes its claims in its member record. So it counts as heard only after an exchange of records with it.
-        let is_known = !peer.is_older || exchanged.contains(&it.node);
         HomeMember {
             node: it.node,
             ordinal: it.ordinal,
             site: it.site.as_deref(),
-            is_heard: it.node == node.id() || peer.is_heard(&pace, now.mono) && is_known,
-            is_older: peer.is_older,
+            is_heard: it.node == node.id() || peer.is_heard(&pace, now.mono),
             is_sick: sick.contains(&it.node),
             is_enforced: false,
             message: peer.envelope.message.as_ref().unwrap_or(&no_message),

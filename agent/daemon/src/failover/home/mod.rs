@@ -24,7 +24,7 @@ use pgaa_core::ids::NodeId;
 use pgaa_core::plan::{Inputs, clock, state_of};
 use pgaa_core::status::{EnforcedFor, HomeReport, SiteRoles};
 
-/// Passes the main loop's observation to the keeper. Returns this node's announcement of its homes for the other members, and its report of
+/// Passes the main loop's observation to the keeper. Returns this node's announcement for the other members, and its report of
 /// the homes for `status`.
 pub fn describe_homes(
     node: &FailoverContext,
@@ -50,12 +50,7 @@ pub fn describe_homes(
         return (announcement, describe_one_writer(node, roster));
     }
     let site = HomeKey::Site(node.settings.node.site.clone());
-    let mut servers = homes.keeper.with(|keeper, _| {
-        let term = |key| keeper.term_of(key, inputs.me);
-        announcement.mesh = term(&HomeKey::Mesh).unwrap_or(announcement.mesh);
-        announcement.site = term(&site).unwrap_or(announcement.site);
-        keeper.servers().clone()
-    });
+    let mut servers = homes.keeper.with(|keeper, _| keeper.servers().clone());
     let writes = &node.settings.writes;
     for key in writes.leased_homes() {
         let holder = node.home_lease.holder(&key);

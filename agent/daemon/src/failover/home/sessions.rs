@@ -61,31 +61,6 @@ pub async fn end_sessions(node: Arc<FailoverContext>, sessions: SessionsToEnd) {
     homes.woken.notify_one();
 }
 
-/// Reports to the keeper which of the balancers that name no site have sessions on this node. Never returns.
-pub async fn locate_balancers(node: Arc<FailoverContext>) {
-    let homes = &node.failover.homes;
-    loop {
-        node.clocks.pulse(Duration::from_secs(1)).await;
-        let addresses = homes
-            .keeper
-            .with(|keeper, now| keeper.unnamed_balancers(now));
-        if addresses.is_empty() {
-            continue;
-        }
-        for (address, since) in node
-            .postgres
-            .home
-            .oldest_sessions(&addresses)
-            .await
-            .unwrap_or_default()
-        {
-            homes
-                .keeper
-                .with(|keeper, now| keeper.note_sessions(address, since, now));
-        }
-    }
-}
-
 /// The clients at these addresses that have a TCP connection to this port of the machine.
 fn connected_clients(port: u16, addresses: &BTreeSet<IpAddr>) -> BTreeSet<SocketAddr> {
     let tables = ["/proc/net/tcp", "/proc/net/tcp6"]

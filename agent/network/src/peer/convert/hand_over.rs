@@ -49,7 +49,6 @@ fn decode_view(view: wire::HomeView) -> Decoded<(HomeKey, HomeView)> {
         claim: decode_tenure(view.claim)?,
         acknowledgement: acknowledged.map(|claim| Acknowledgement { claim, is_closed }),
         is_serving: view.is_serving,
-        is_found: view.is_found,
         is_enforced: view.is_enforced,
         is_unfenced: view.is_unfenced,
         hears_holder: view.hears_holder,
@@ -69,7 +68,6 @@ fn encode_view((key, view): (&HomeKey, &HomeView)) -> wire::HomeView {
         acknowledged: view.acknowledgement.map(|it| encode_tenure(it.claim)),
         is_closed: view.acknowledgement.is_some_and(|it| it.is_closed),
         is_serving: view.is_serving,
-        is_found: view.is_found,
         is_enforced: view.is_enforced,
         is_unfenced: view.is_unfenced,
         hears_holder: view.hears_holder,
@@ -82,22 +80,16 @@ fn decode_message(message: wire::HomeMessage) -> Decoded<HomeMessage> {
         .iter()
         .find(|it| i32::from(it.1) == message.standing);
     let homes = limit_count("homes.homes", message.homes)?.into_iter();
-    let decode_addresses = |field, texts: Vec<String>| {
-        let decode = |text: String| {
-            text.parse()
-                .or_else(|_| invalid_field(field, "is not an IP address"))
-        };
-        limit_count(field, texts)?
-            .into_iter()
-            .map(decode)
-            .collect::<Decoded<_>>()
+    let balancers = limit_count("homes.balancers", message.balancers)?.into_iter();
+    let decode_address = |text: String| {
+        text.parse()
+            .or_else(|_| invalid_field("homes.balancers", "is not an IP address"))
     };
     Ok(HomeMessage {
         // An unknown standing comes from a later version, and counts as `Unable`.
         standing: known.map_or(Standing::Unable, |it| it.0),
         homes: homes.map(decode_view).collect::<Decoded<_>>()?,
-        site_balancers: decode_addresses("homes.site_balancers", message.site_balancers)?,
-        balancers: decode_addresses("homes.balancers", message.balancers)?,
+        balancers: balancers.map(decode_address).collect::<Decoded<_>>()?,
     })
 }
 
@@ -110,11 +102,6 @@ fn encode_message(message: &HomeMessage) -> wire::HomeMessage {
     wire::HomeMessage {
         standing: known.map_or(WireStanding::Unable, |it| it.1).into(),
         homes: message.homes.iter().map(encode_view).collect(),
-        site_balancers: message
-            .site_balancers
-            .iter()
-            .map(ToString::to_string)
-            .collect(),
         balancers: message
             .balancers
             .iter()
