@@ -19,6 +19,7 @@ from fake_vultr import DEBIAN_12, DEBIAN_13, FakeVultr
 ROOT = Path(__file__).resolve().parents[2]
 RELEASES = re.findall(r"^\w+", (ROOT / "tests/releases/commits").read_text(), re.MULTILINE)
 NEED_CONVERSION = ["9a1ae08", "e6dc4b3"]
+CONVERTED_BY = "fc84f6f"
 WITHOUT_OWNER = ["9a1ae08", "e6dc4b3"]
 CURRENT = os.environ.get("MODULES_FROM")
 TERRAFORM = os.environ["TERRAFORM"]
@@ -30,9 +31,9 @@ VARIABLES = {
 
 
 class Deployment(unittest.TestCase):
-    def start(self, commit=CURRENT, root="modules/vultr", addresses=None):
+    def start(self, commit=CURRENT, addresses=None):
         self.directory = Path(self.enterContext(tempfile.TemporaryDirectory()))
-        self.root = self.directory / root
+        self.root = self.directory / "modules/vultr"
         self.vultr = FakeVultr(addresses)
         self.addCleanup(self.vultr.stop)
         # OpenTofu and Terraform look for the same provider under different names.
@@ -80,8 +81,11 @@ class Deployment(unittest.TestCase):
         (self.root / "terraform.tfvars.json").write_text(json.dumps(VARIABLES | variables))
         return self.command(TERRAFORM, "apply", "-auto-approve", "-no-color", *args, fails=fails)
 
-    def convert(self, fails=None):
-        return self.command(self.directory / "modules/vultr/upgrade-state", fails=fails)
+    def convert(self) -> None:
+        script = self.directory / "upgrade-state"
+        source = f"{CONVERTED_BY}:packaging/terraform/vultr/upgrade-state"
+        script.write_bytes(subprocess.check_output(["git", "show", source], cwd=ROOT))
+        self.command("bash", script)
 
     def unprotect(self, name):
         self.command(TERRAFORM, "state", "rm", f'terraform_data.protection["{name}"]')
@@ -189,7 +193,7 @@ class Upgrade(Deployment):
     def test_state_of_every_release(self):
         for release in RELEASES:
             with self.subTest(release):
-                setting, image = ("expect", DEBIAN_12) if release == "9a1ae08" else ("bootstrap_expect", DEBIAN_13)
+                image = DEBIAN_12 if release == "9a1ae08" else DEBIAN_13
                 self.start(release)
                 self.apply()
                 before, outputs, token = dict(self.vultr.objects), self.outputs(), self.token()
@@ -199,14 +203,13 @@ class Upgrade(Deployment):
                     self.apply("-refresh-only", fails="upgrade-state")
                     self.apply("-destroy", fails="Error")
                     self.convert()
-                self.assertIn("nothing to convert", self.convert())
                 self.apply(instances=2, fails="prevent_destroy")
-                self.apply(ssh_key_ids=[], regions=["ams"], **{setting: 3})
+                self.apply(ssh_key_ids=[], regions=["ams"], bootstrap_expect=3)
                 self.assertEqual((self.vultr.objects, self.outputs()), (before, outputs))
                 self.apply(instances=4)
                 self.assertEqual(self.token("shop-04"), token)
                 self.assertEqual(self.machines()["shop-04"]["os_id"], image)
-                self.assertIn(f" {setting} = 4\n", self.machines()["shop-04"]["user_data"])
+                self.assertIn(" bootstrap_expect = 4\n", self.machines()["shop-04"]["user_data"])
                 added = self.machines()["shop-04"]["user_data"].replace('"owner":', "")
                 if release in WITHOUT_OWNER:
                     self.assertNotIn("owner", added)
@@ -214,32 +217,6 @@ class Upgrade(Deployment):
                     self.assertIn(' owner = "shop"\n', added)
                     self.assertIn(re.search(r"//shop:(\w+)@", self.connection_string())[1], added)
                 self.assert_not_printed(token)
-
-    def test_two_meshes_as_child_modules(self):
-        self.start("e6dc4b3", root=".")
-        modules = {name: VARIABLES | {"source": "./modules/vultr", "name": name, "instances": 1} for name in "ab"}
-        unrelated = {"random_id": {"token_secret": {"byte_length": 8}}}
-        (self.root / "main.tf.json").write_text(json.dumps({"module": modules, "resource": unrelated}))
-        self.init()
-        self.apply()
-        before = dict(self.vultr.objects)
-        self.install(CURRENT)
-        self.convert()
-        self.assertRegex(self.apply(), r"Resources: 2 added, \d+ changed, 0 destroyed")
-        self.assertEqual(self.vultr.objects, before, "only the two passwords are new")
-        self.assert_not_printed(self.token("a-01"))
-        self.assert_not_printed(self.token("b-01"))
-
-    def test_former_name_of_bootstrap_expect(self):
-        self.start()
-        self.assertIn("`expect` is deprecated", self.apply(expect=2))
-        self.assertIn(" expect = 2\n", self.machines()["shop-01"]["user_data"])
-        self.assertEqual(self.machines()["shop-01"]["os_id"], DEBIAN_12)
-        self.apply(expect=2, bootstrap_expect=3, fails="must be equal")
-
-    def test_conversion_without_a_state(self):
-        self.start()
-        self.convert(fails="no state")
 
 
 if __name__ == "__main__":

@@ -68,24 +68,6 @@ variable "bootstrap_expect" {
   }
 }
 
-variable "expect" {
-  description = "Deprecated: the former name of `bootstrap_expect`. It is written to agent.toml under this name."
-  type        = number
-  default     = null
-
-  validation {
-    condition     = contains(range(1, 17), coalesce(var.expect, 1))
-    error_message = "From 1 to 16 machines found a cluster."
-  }
-}
-
-check "deprecated_expect" {
-  assert {
-    condition     = var.expect == null
-    error_message = "`expect` is deprecated. Set `bootstrap_expect` instead, once new machines get a current snapshot or package."
-  }
-}
-
 variable "seeds" {
   description = "Addresses or DNS names of the first machines."
   type        = list(string)
@@ -174,10 +156,6 @@ variable "restore" {
 }
 
 locals {
-  # The setting is named like the variable: an old image's agent knows only one of the two names.
-  expect_setting = var.bootstrap_expect == null ? "expect" : "bootstrap_expect"
-  expect_values  = distinct(compact([var.bootstrap_expect, var.expect]))
-
   # JSON's strings, numbers and lists are TOML's too. Naming the passphrase's file makes the agent insist on encryption.
   backup_lines  = try([for key, value in var.backup : "${key} = ${jsonencode(value)}\n" if value != null], [])
   restore_lines = try([for key, value in var.restore : "${key} = ${jsonencode(value)}\n" if value != null], [])
@@ -191,7 +169,7 @@ locals {
   configuration = { for site in distinct(concat([""], var.sites, compact([var.witness_site]))) : site => join("", [
     "[cluster]\n",
     "name = ${jsonencode(var.name)}\n",
-    "${local.expect_setting} = ${try(local.expect_values[0], "")}\n",
+    "bootstrap_expect = ${jsonencode(var.bootstrap_expect)}\n",
     "seeds = ${jsonencode(var.seeds)}\n",
     # The witness joins with the same token when the others have formed the cluster. With "auto", machines do for ten years.
     try(var.restore.target_time, "") == "auto" ? "late_joins_h = 87600\n" : var.witness_site == null ? "" : "late_joins_h = 1\n",
@@ -270,8 +248,8 @@ output "user_data" {
   sensitive   = true
 
   precondition {
-    condition     = length(local.expect_values) == 1
-    error_message = "Set `bootstrap_expect`. If its former name `expect` is set too, the two must be equal."
+    condition     = var.bootstrap_expect != null
+    error_message = "Set `bootstrap_expect`."
   }
 
   precondition {

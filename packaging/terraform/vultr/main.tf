@@ -43,9 +43,7 @@ locals {
     13 = "Debian 13 x64 (trixie)"
   }
 
-  founders = coalesce(var.bootstrap_expect, var.expect, var.instances)
-  # The agent in an old snapshot or package knows only `expect`.
-  uses_expect = var.bootstrap_expect == null && (var.expect != null || local.defaults.expect_setting == "expect")
+  founders = coalesce(var.bootstrap_expect, var.instances)
 
   sites = [for name in keys(local.nodes) : vultr_reserved_ip.node[name].region]
 }
@@ -55,15 +53,14 @@ module "user_data" {
 
   name             = var.name
   database         = var.database
-  bootstrap_expect = local.uses_expect ? null : local.founders
-  expect           = local.uses_expect ? local.founders : var.expect
+  bootstrap_expect = local.founders
   seeds            = slice(local.servers, 0, min(local.founders, var.instances))
   token            = coalesce(var.token, "pgaa1.${random_id.token_id.hex}.${random_bytes.token_secret.hex}")
   package          = var.package
   owner            = local.owner
   owner_password   = local.owner_password
-  clients          = local.uses_expect ? [] : var.clients_from
-  sites            = local.uses_expect ? [] : local.sites
+  clients          = var.clients_from
+  sites            = local.sites
   witness_site     = var.witness_region
   settings         = var.settings
   status_users     = var.status_users

@@ -6,11 +6,8 @@
 resource "random_id" "token_id" {
   byte_length = 4
   keepers = {
-    # A configuration with `expect` was written when the module installed Debian 12.
-    debian_version = coalesce(var.debian_version, var.expect == null ? 13 : 12)
-    expect_setting = "bootstrap_expect"
-    # The agent that knows only `expect` can't create it.
-    owner = var.expect == null ? coalesce(var.owner, var.name) : null
+    debian_version = coalesce(var.debian_version, 13)
+    owner          = coalesce(var.owner, var.name)
   }
 
   lifecycle {
@@ -18,7 +15,7 @@ resource "random_id" "token_id" {
 
     postcondition {
       condition     = self.keepers != null
-      error_message = "This state is from an earlier version of the module, and a plan would print its join token. Run ${path.module}/upgrade-state once; it keeps the machines and the token."
+      error_message = "This state is from an earlier version of the module, and a plan would print its join token. Run packaging/terraform/vultr/upgrade-state of release 0.6.0 once; it keeps the machines and the token."
     }
   }
 }

@@ -40,12 +40,6 @@ variable "bootstrap_expect" {
   default     = null
 }
 
-variable "expect" {
-  description = "Deprecated: the former name of `bootstrap_expect`. It is written to agent.toml under this name."
-  type        = number
-  default     = null
-}
-
 variable "token" {
   description = "The join token of machines that are added later, from `pgaa-agent token create --machines N` on a member."
   type        = string
