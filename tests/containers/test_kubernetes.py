@@ -14,6 +14,8 @@ from support import DIRECTORY, HERE, ROOT, TABLE, Ledger, blocks, eventually, ru
 
 HOSTS = [HERE / "hosts", DIRECTORY]
 IMAGE = "localhost/pgaa:test"
+# The commit of the image localhost/pgaa:released.
+RELEASE: str = (ROOT / "tests/releases/commits").read_text().split()[-1]
 PODS = ["pgaa-0", "pgaa-1", "pgaa-2"]
 # The disks of those who test are full enough.
 SMALL_RESERVE = "--set settings.slots.reserve_percent=2"
@@ -232,8 +234,8 @@ restore: {{target_time: auto}}
     ledger.check(sql, PODS)
 
 
-def test_the_chart_takes_over_the_manifest_of_release_0_3(tmp_path, monkeypatch):
-    manifest = run("git", "show", "1b00b51:packaging/kubernetes/pgaa.yaml", cwd=ROOT)
+def test_the_chart_takes_over_the_manifest_of_the_last_release(tmp_path, monkeypatch):
+    manifest = run("git", "show", f"{RELEASE}:packaging/kubernetes/pgaa.yaml", cwd=ROOT)
     manifest = re.sub(r"ghcr.io/OWNER/\S+", "localhost/pgaa:released", manifest).replace("10.42.0.0/16", "10.0.0.0/8")
     (tmp_path / "packaging/kubernetes/pgaa.yaml").write_text(manifest)
     shell(*manual("Without Helm"))
@@ -253,11 +255,11 @@ def test_the_chart_takes_over_the_manifest_of_release_0_3(tmp_path, monkeypatch)
     ledger.check(sql, [*PODS, "pgaa-3"])
 
 
-def test_a_release_of_0_4_is_upgraded_and_keeps_its_names(tmp_path):
+def test_the_last_release_is_upgraded_and_keeps_its_names(tmp_path):
     def objects():
         return set(shell("kubectl get -o name statefulset,deployment,service,pvc,pdb,configmap").split())
 
-    run("bash", "-c", f"git archive --prefix=old/ c364406:packaging/kubernetes/chart | tar -xC {tmp_path}", cwd=ROOT)
+    run("bash", "-c", f"git archive --prefix=old/ {RELEASE}:packaging/kubernetes/chart | tar -xC {tmp_path}", cwd=ROOT)
     install = manual("Install")[0].replace("packaging/kubernetes/chart", "./old")
     shell(install.replace("registry.example.com/pgaa:0.7.0", f"localhost/pgaa:released {SMALL_RESERVE}"))
     ledger = create_table()
