@@ -72,11 +72,7 @@ pub async fn run_token(global: &Global, command: TokenCommand) -> Result<Exit, C
             ttl,
             machines: Machines(machines),
             output,
-        } => {
-            // In the request, 0 means the default. The agent refuses a time that is too short.
-            let ttl = ttl.map(|ttl| ttl.max(Duration::from_secs(1)));
-            run_act(global, Act::TokenCreate { ttl, machines }, output.output).await
-        }
+        } => run_act(global, Act::TokenCreate { ttl, machines }, output.output).await,
         TokenCommand::List(OutputArg { output }) => run_act(global, Act::TokenList, output).await,
         TokenCommand::Revoke { id } => run_act(global, Act::TokenRevoke { id }, Output::Text).await,
     }

@@ -17,6 +17,7 @@ use pgaa_network::control::client::{Client, ClientError};
 pub async fn run_backup(global: &Global, command: KeepCommand) -> Result<Exit, CommandFailure> {
     match command {
         KeepCommand::Owner { move_to, output } => {
+            let move_to = move_to.filter(|node| !node.is_empty());
             run_act(global, Act::BackupOwner { move_to }, output.output).await
         }
         KeepCommand::List(OutputArg { output }) => list_backups(global, output).await,

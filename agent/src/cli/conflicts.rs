@@ -44,7 +44,7 @@ pub async fn run_conflicts(
     };
     let query = ConflictQuery {
         since: Wall(Clocks::start().wall().0.saturating_sub(since)),
-        table: arguments.table,
+        table: arguments.table.filter(|table| !table.is_empty()),
         pair,
         limit: arguments.limit.unwrap_or(SHOWN),
     };

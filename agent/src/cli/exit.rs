@@ -75,7 +75,7 @@ impl From<ClientError> for CommandFailure {
             ClientError::NotRunning { .. } | ClientError::Broken { .. } => Exit::Unreachable,
             ClientError::Permission { .. } => Exit::Permission,
             ClientError::TimedOut { .. } => Exit::TimedOut,
-            ClientError::Answered { .. } => Exit::Degraded,
+            ClientError::Answered { .. } | ClientError::OtherVersion => Exit::Degraded,
         };
         CommandFailure::new(exit, error.to_string())
     }

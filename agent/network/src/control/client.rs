@@ -8,9 +8,10 @@ use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use pgaa_base::events::Event;
 use pgaa_core::conflicts::report::ConflictQuery;
-use pgaa_core::verify::{ComparisonRequest, RepairMode};
+use pgaa_core::verify::ComparisonRequest;
 use pgaa_proto::v1 as wire;
 use pgaa_proto::v1::control_client::ControlClient;
+use serde::Serialize;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -71,6 +72,12 @@ pub enum ClientError {
         /// The agent's message.
         text: String,
     },
+    /// It doesn't know the request.
+    #[error(
+        "the running agent is of another version than this command, and has done nothing; finish the upgrade, or \
+         restart the agent (systemctl restart pgaa-agent), and run the command again"
+    )]
+    OtherVersion,
     /// The connection broke, or the answer makes no sense.
     #[error(
         "the connection to the agent at {} broke: {text}; see journalctl -u pgaa-agent",
@@ -108,6 +115,12 @@ fn not_permitted(path: &Path) -> ClientError {
         path.display()
     );
     ClientError::Permission { text }
+}
+
+fn to_document(request: &impl Serialize) -> wire::Document {
+    wire::Document {
+        json: serde_json::json!(request).to_string(),
+    }
 }
 
 async fn open_socket(path: &Path) -> Result<UnixStream, ClientError> {
@@ -186,8 +199,8 @@ impl Client {
         let text = status.message().to_owned();
         match status.code() {
             Code::PermissionDenied => ClientError::Permission { text },
+            Code::Unimplemented => ClientError::OtherVersion,
             Code::InvalidArgument
-            | Code::Unimplemented
             | Code::DataLoss
             | Code::Internal
             | Code::FailedPrecondition
@@ -251,13 +264,7 @@ impl Client {
 
     /// The conflicts that this agent's node has met.
     pub async fn conflicts(&mut self, query: ConflictQuery) -> Result<String, ClientError> {
-        let pair = query.pair.map(|(one, other)| vec![one, other]);
-        let call = self.inner.conflicts(wire::ConflictsRequest {
-            since_ms: query.since.0,
-            table: query.table.unwrap_or_default(),
-            pair: pair.unwrap_or_default(),
-            limit: query.limit,
-        });
+        let call = self.inner.list_conflicts(to_document(&query));
         match timeout(READ_TIMEOUT, call).await {
             Ok(Ok(answer)) => Ok(answer.into_inner().json),
             Ok(Err(status)) => Err(self.to_error(&status)),
@@ -267,7 +274,10 @@ impl Client {
 
     /// Asks the agent to do something.
     pub async fn act(&mut self, act: Act) -> Result<ActOutcome, ClientError> {
-        let call = self.inner.act(wire::ActRequest::from(act));
+        let call = self.inner.act(wire::ActRequest {
+            act: Some(to_document(&act)),
+            drain: (act == Act::Drain).then_some(wire::Drain {}),
+        });
         let reply = match timeout(ACT_TIMEOUT, call).await {
             Ok(Ok(answer)) => answer.into_inner(),
             Ok(Err(status)) => return Err(self.to_error(&status)),
@@ -288,17 +298,7 @@ impl Client {
 
     /// Compares tables on all nodes: progress, and one report at the end.
     pub async fn verify(&mut self, request: ComparisonRequest) -> Result<Documents, ClientError> {
-        let call = self.inner.verify(wire::VerifyRequest {
-            tables: request.tables,
-            eager: request.eager,
-            repair_mode: match request.repair_mode {
-                RepairMode::Off => 0,
-                RepairMode::DryRun => 1,
-                RepairMode::On => 2,
-            },
-            resume: request.resume,
-            from: request.from,
-        });
+        let call = self.inner.compare(to_document(&request));
         match timeout(self.timeout, call).await {
             Ok(Ok(answer)) => Ok(Documents {
                 inner: answer.into_inner(),

@@ -1,4 +1,4 @@
-//! Operators' requests about settings and restarts. It travels as JSON.
+//! Operators' requests about settings and restarts.
 
 use crate::balancer::BalancerFile;
 use pgaa_base::config::mesh::Edit;
@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 /// One request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub enum ConfigAct {
     /// Return the mesh's settings as a file to edit.
     Document,

@@ -18,10 +18,10 @@ pub use server::serve_sockets;
 use pgaa_base::events::Events;
 use pgaa_core::backup::BackupKind;
 use pgaa_core::conflicts::report::{self as conflicts, ConflictQuery};
-use pgaa_core::ids::{BadId, NodeId};
+use pgaa_core::ids::NodeId;
 use pgaa_core::status::StatusReport;
 use pgaa_core::verify::{ComparisonRequest, ComparisonUpdate};
-use pgaa_proto::v1 as wire;
+use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -54,8 +54,21 @@ pub trait ControlHost: Send + Sync + 'static {
 }
 
 /// A CA with its key, in PEM. Its `Debug` shows nothing.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "String", into = "String")]
 pub struct CaText(pub Zeroizing<String>);
+
+impl From<String> for CaText {
+    fn from(text: String) -> CaText {
+        CaText(text.into())
+    }
+}
+
+impl From<CaText> for String {
+    fn from(ca: CaText) -> String {
+        ca.0.to_string()
+    }
+}
 
 impl fmt::Debug for CaText {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -63,8 +76,9 @@ impl fmt::Debug for CaText {
     }
 }
 
-/// An operator's command.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// An operator's command. An agent that ignored an unknown option would do something else than was asked.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub enum Act {
     /// Mint a join token.
     TokenCreate {
@@ -234,181 +248,6 @@ impl ActOutcome {
     pub fn with_json(self, json: serde_json::Value) -> ActOutcome {
         ActOutcome { json, ..self }
     }
-}
-
-impl From<Act> for wire::ActRequest {
-    fn from(act: Act) -> wire::ActRequest {
-        use wire::act_request::Act as Wire;
-        let act = match act {
-            Act::TokenCreate { ttl, machines } => Wire::TokenCreate(wire::TokenCreate {
-                ttl_s: ttl.map_or(0, |ttl| ttl.as_secs()),
-                machines,
-            }),
-            Act::TokenList => Wire::TokenList(wire::TokenList {}),
-            Act::TokenRevoke { id } => Wire::TokenRevoke(wire::TokenRevoke { id }),
-            Act::SequencesList => Wire::SequencesList(wire::SequencesList {}),
-            Act::SequencesFix { sequences, dry_run } => {
-                Wire::SequencesFix(wire::SequencesFix { sequences, dry_run })
-            }
-            Act::SchemaLog { limit } => Wire::SchemaLog(wire::SchemaLog { limit }),
-            Act::Doctor => Wire::Doctor(wire::Doctor {}),
-            Act::Purge {
-                older_than,
-                dry_run,
-            } => Wire::Purge(wire::Purge {
-                older_than_s: older_than.as_secs(),
-                dry_run,
-            }),
-            Act::SchemaCheck => Wire::SchemaCheck(wire::SchemaCheck {}),
-            Act::SchemaAllowWithout { node } => {
-                Wire::SchemaAllowWithout(wire::SchemaAllowWithout { node })
-            }
-            Act::Leave { force } => Wire::Leave(wire::LeaveMesh { force }),
-            Act::Forget {
-                node,
-                force,
-                compromised,
-            } => Wire::Forget(wire::ForgetNode {
-                node,
-                force,
-                compromised,
-            }),
-            Act::RotateKeys { force, routine, ca } => Wire::RotateKeys(wire::RotateKeys {
-                force,
-                routine,
-                ca: ca.map(|ca| ca.0.to_string()).unwrap_or_default(),
-            }),
-            Act::CheckRepairs => Wire::CheckRepairs(wire::CheckRepairs {}),
-            Act::Config(act) => Wire::Config(wire::Document {
-                json: serde_json::json!(act).to_string(),
-            }),
-            Act::RestartPostgres => Wire::Restart(wire::RestartPostgres {}),
-            Act::HomeMove { node, site, force } => {
-                Wire::HomeMove(wire::HomeMove { node, site, force })
-            }
-            Act::Drain => Wire::Drain(wire::Drain {}),
-            Act::FoundOnlyMe { promise_holder } => Wire::FoundOnlyMe(wire::FoundOnlyMe {
-                promise_holder: promise_holder
-                    .map(|node| node.to_string())
-                    .unwrap_or_default(),
-            }),
-            Act::PromiseShow => Wire::PromiseShow(wire::PromiseShow {}),
-            Act::SkipTransaction { node, transaction } => {
-                Wire::SkipTransaction(wire::SkipTransaction { node, transaction })
-            }
-            Act::Incident(act) => Wire::Incident(act.into()),
-            Act::DecideConflict {
-                conflict,
-                apply_remote,
-            } => Wire::DecideConflict(wire::DecideConflict {
-                conflict,
-                apply_remote,
-            }),
-            Act::PromiseRelease { candidate } => Wire::PromiseRelease(wire::PromiseRelease {
-                candidate: candidate.to_string(),
-            }),
-            Act::BackupOwner { move_to } => Wire::BackupOwner(wire::BackupOwnerAct {
-                move_to: move_to.unwrap_or_default(),
-            }),
-            Act::BackupList => Wire::BackupList(wire::BackupListAct {}),
-            Act::BackupRun { kind } => Wire::BackupRun(wire::BackupRunAct {
-                kind: kind.label().to_owned(),
-            }),
-            Act::Rejoin { node } => Wire::Rejoin(wire::Rejoin { node }),
-        };
-        wire::ActRequest { act: Some(act) }
-    }
-}
-
-/// Reads an act; `Ok(None)` when the command line is newer than this agent and asks for one it
-/// doesn't know.
-fn read_act(request: wire::ActRequest) -> Result<Option<Act>, BadId> {
-    use wire::act_request::Act as Wire;
-    let Some(act) = request.act else {
-        return Ok(None);
-    };
-    Ok(Some(match act {
-        Wire::TokenCreate(wire::TokenCreate { ttl_s, machines }) => Act::TokenCreate {
-            ttl: (ttl_s > 0).then(|| Duration::from_secs(ttl_s)),
-            machines,
-        },
-        Wire::TokenList(_) => Act::TokenList,
-        Wire::TokenRevoke(wire::TokenRevoke { id }) => Act::TokenRevoke { id },
-        Wire::SequencesList(_) => Act::SequencesList,
-        Wire::SequencesFix(wire::SequencesFix { sequences, dry_run }) => {
-            Act::SequencesFix { sequences, dry_run }
-        }
-        Wire::SchemaLog(wire::SchemaLog { limit }) => Act::SchemaLog { limit },
-        Wire::Doctor(_) => Act::Doctor,
-        Wire::Purge(wire::Purge {
-            older_than_s,
-            dry_run,
-        }) => Act::Purge {
-            older_than: Duration::from_secs(older_than_s),
-            dry_run,
-        },
-        Wire::SchemaCheck(_) => Act::SchemaCheck,
-        Wire::SchemaAllowWithout(wire::SchemaAllowWithout { node }) => {
-            Act::SchemaAllowWithout { node }
-        }
-        Wire::Leave(wire::LeaveMesh { force }) => Act::Leave { force },
-        Wire::Forget(wire::ForgetNode {
-            node,
-            force,
-            compromised,
-        }) => Act::Forget {
-            node,
-            force,
-            compromised,
-        },
-        Wire::RotateKeys(wire::RotateKeys { force, routine, ca }) => Act::RotateKeys {
-            force,
-            routine,
-            ca: (!ca.is_empty()).then(|| CaText(ca.into())),
-        },
-        Wire::CheckRepairs(_) => Act::CheckRepairs,
-        Wire::Config(document) => {
-            return Ok(serde_json::from_str(&document.json).ok().map(Act::Config));
-        }
-        Wire::Restart(_) => Act::RestartPostgres,
-        Wire::HomeMove(wire::HomeMove { node, site, force }) => Act::HomeMove { node, site, force },
-        Wire::Drain(_) => Act::Drain,
-        Wire::FoundOnlyMe(wire::FoundOnlyMe { promise_holder }) => {
-            let named = !promise_holder.is_empty();
-            Act::FoundOnlyMe {
-                promise_holder: named.then(|| promise_holder.parse()).transpose()?,
-            }
-        }
-        Wire::PromiseShow(_) => Act::PromiseShow,
-        Wire::SkipTransaction(wire::SkipTransaction { node, transaction }) => {
-            Act::SkipTransaction { node, transaction }
-        }
-        Wire::Incident(act) => return Ok(IncidentAct::from_wire(act).map(Act::Incident)),
-        Wire::DecideConflict(wire::DecideConflict {
-            conflict,
-            apply_remote,
-        }) => Act::DecideConflict {
-            conflict,
-            apply_remote,
-        },
-        Wire::PromiseRelease(wire::PromiseRelease { candidate }) => Act::PromiseRelease {
-            candidate: candidate.parse()?,
-        },
-        Wire::BackupOwner(wire::BackupOwnerAct { move_to }) => Act::BackupOwner {
-            move_to: Some(move_to).filter(|name| !name.is_empty()),
-        },
-        Wire::BackupList(_) => Act::BackupList,
-        Wire::BackupRun(wire::BackupRunAct { kind }) => {
-            let known = BackupKind::ALL
-                .into_iter()
-                .find(|known| known.label() == kind);
-            let Some(kind) = known else {
-                return Ok(None);
-            };
-            Act::BackupRun { kind }
-        }
-        Wire::Rejoin(wire::Rejoin { node }) => Act::Rejoin { node },
-    }))
 }
 
 #[cfg(test)]

@@ -1,19 +1,19 @@
 //! Serves the control sockets.
 
 use super::listener::{self, SocketAccess};
-use super::{Act, ActOutcome, ControlHost, READERS_GROUP, read_act};
+use super::{ActOutcome, ControlHost, READERS_GROUP};
 use log::{debug, warn};
 use nix::unistd::Uid;
 use pgaa_base::config::PathSettings;
 use pgaa_base::durable;
 use pgaa_base::events::{Event, Events};
-use pgaa_core::conflicts::report::ConflictQuery;
 use pgaa_core::status::StatusReport;
 use pgaa_core::time::Wall;
-use pgaa_core::verify::{ComparisonRequest, ComparisonUpdate, RepairMode};
+use pgaa_core::verify::ComparisonUpdate;
 use pgaa_proto::v1 as wire;
 use pgaa_proto::v1::control_server::{Control, ControlServer};
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 use std::collections::VecDeque;
 use std::future::Future;
 use std::io;
@@ -129,6 +129,16 @@ fn to_document<T: Serialize>(value: &T) -> Result<wire::Document, Status> {
     Ok(wire::Document { json })
 }
 
+/// The error omits the parser's message, which could quote a secret.
+fn read_request<T: DeserializeOwned>(document: &wire::Document) -> Result<T, Status> {
+    serde_json::from_str(&document.json).map_err(|_| {
+        Status::unimplemented(
+            "this agent is of another version than the command, and has done nothing; restart it (systemctl \
+             restart pgaa-agent), and run the command again",
+        )
+    })
+}
+
 #[tonic::async_trait]
 impl Control for Service {
     async fn status(
@@ -175,14 +185,7 @@ impl Control for Service {
         request: Request<wire::ActRequest>,
     ) -> Result<Response<wire::ActReply>, Status> {
         self.may_act()?;
-        let act = read_act(request.into_inner())
-            .map_err(|error| Status::invalid_argument(error.to_string()))?;
-        let act: Act = act.ok_or_else(|| {
-            Status::unimplemented(
-                "this agent is older than the command line and doesn't support this command; restart it (systemctl \
-                 restart pgaa-agent)",
-            )
-        })?;
+        let act = read_request(&request.into_inner().act.unwrap_or_default())?;
         let ActOutcome { done, text, json } = self.host.act(act).await;
         let json = if json.is_null() {
             String::new()
@@ -192,37 +195,15 @@ impl Control for Service {
         Ok(Response::new(wire::ActReply { done, text, json }))
     }
 
-    type VerifyStream = Feed<wire::Document, NewsState>;
+    type CompareStream = Feed<wire::Document, NewsState>;
 
-    async fn verify(
+    async fn compare(
         &self,
-        request: Request<wire::VerifyRequest>,
-    ) -> Result<Response<Self::VerifyStream>, Status> {
+        request: Request<wire::Document>,
+    ) -> Result<Response<Self::CompareStream>, Status> {
         // Even where it changes nothing it costs the servers time.
         self.may_act()?;
-        let wire::VerifyRequest {
-            tables,
-            eager,
-            repair_mode,
-            resume,
-            from,
-        } = request.into_inner();
-        let repair_mode = match repair_mode {
-            0 => RepairMode::Off,
-            1 => RepairMode::DryRun,
-            2 => RepairMode::On,
-            _ => {
-                let text = "this agent doesn't support this repair mode; upgrade it";
-                return Err(Status::invalid_argument(text));
-            }
-        };
-        let news = self.host.verify(ComparisonRequest {
-            tables,
-            eager,
-            repair_mode,
-            resume,
-            from,
-        });
+        let news = self.host.verify(read_request(request.get_ref())?);
         let news = news.map_err(|error| Status::failed_precondition(format!("{error:#}")))?;
         Ok(Response::new(Feed::new(
             (news, self.shutdown.clone()),
@@ -230,28 +211,12 @@ impl Control for Service {
         )))
     }
 
-    async fn conflicts(
+    async fn list_conflicts(
         &self,
-        request: Request<wire::ConflictsRequest>,
+        request: Request<wire::Document>,
     ) -> Result<Response<wire::Document>, Status> {
         self.may_read_rows()?;
-        let wire::ConflictsRequest {
-            since_ms,
-            table,
-            pair,
-            limit,
-        } = request.into_inner();
-        let pair = match pair.as_slice() {
-            [] => None,
-            [one, other] => Some((one.clone(), other.clone())),
-            _ => return Err(Status::invalid_argument("a pair is two nodes")),
-        };
-        let query = ConflictQuery {
-            since: Wall(since_ms),
-            table: Some(table).filter(|table| !table.is_empty()),
-            pair,
-            limit,
-        };
+        let query = read_request(request.get_ref())?;
         let reported = self.host.conflicts(query).await;
         let reported =
             reported.map_err(|error| Status::failed_precondition(format!("{error:#}")))?;

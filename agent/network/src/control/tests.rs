@@ -7,6 +7,8 @@ use pgaa_base::events::{Event, Severity};
 use pgaa_core::time::Wall;
 use pgaa_core::verify::RepairMode;
 use pgaa_fixtures as fixture;
+use pgaa_proto::v1 as wire;
+use pgaa_proto::v1::control_client::ControlClient;
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixListener;
 use std::sync::Mutex;
@@ -184,12 +186,58 @@ async fn every_act_arrives_as_it_was_sent() {
             kind: pgaa_core::backup::BackupKind::Differential,
         },
         Act::Rejoin { node: "c".into() },
+        Act::Purge {
+            older_than: Duration::from_secs(90),
+            dry_run: true,
+        },
+        Act::Config(ConfigAct::Restart(node)),
+        Act::Incident(IncidentAct::Restore(
+            3,
+            [
+                ("a".to_owned(), None),
+                ("b".to_owned(), Some(String::new())),
+            ]
+            .into(),
+        )),
+        Act::Incident(IncidentAct::DecideAll(
+            Decision::Merge,
+            IncidentGroup {
+                table: Some("t".to_owned()),
+                kind: None,
+            },
+        )),
     ];
     for act in &acts {
         let outcome = client.act(act.clone()).await.unwrap();
         assert_eq!(outcome.json["noted"], true);
     }
     assert_eq!(*agent.host.asked.lock().unwrap(), acts);
+}
+
+#[tokio::test]
+async fn a_request_of_another_version_is_refused_and_nothing_is_done() {
+    let agent = agent().await;
+    let address = format!("unix://{}", agent.paths.agent_socket().display());
+    let mut client = ControlClient::connect(address).await.unwrap();
+    let unknown = [
+        None,
+        Some(r#""Explode""#),
+        Some(r#"{"Leave": {"force": true, "dry_run": true}}"#),
+        Some(r#"{"Incident": {"DecideAll": ["Accept", {"node": "b"}]}}"#),
+        Some(r#"{"RotateKeys": {"force": "SECRET", "routine": false}}"#),
+    ];
+    for json in unknown {
+        let act = json.map(|json| wire::Document { json: json.into() });
+        let request = wire::ActRequest { act, drain: None };
+        let refusal = client.act(request).await.unwrap_err();
+        assert_eq!(refusal.code(), tonic::Code::Unimplemented, "{json:?}");
+        let text = refusal.message();
+        assert!(
+            text.contains("systemctl restart") && !text.contains("SECRET"),
+            "{text}"
+        );
+    }
+    assert_eq!(*agent.host.asked.lock().unwrap(), []);
 }
 
 #[tokio::test]
