@@ -305,6 +305,8 @@ impl PgBackRest {
 
     /// A command line for the server's shell, up to the command. In it `%` stands for itself when
     /// it is doubled (PostgreSQL's manual, archive_command).
+    ///
+    /// The agent recognises its stored `archive_command` by the exact text, so the quoting must not change.
     fn command_prefix(&self, stanza: &Stanza) -> String {
         let quoted = |path: &Path| {
             let text = path.to_string_lossy().replace('%', "%%");

@@ -4,6 +4,7 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use pgaa_core::clock::{ClockReading, ClockVerdict};
 use pgaa_core::time::Wall;
+use textwrap::{Options, WordSplitter};
 
 /// Text without control characters; ends of lines become blanks.
 #[must_use]
@@ -21,27 +22,17 @@ pub fn sanitize_text(text: &str) -> String {
 /// Breaks text at blanks into lines of at most `room` characters; a longer word is broken too.
 #[must_use]
 pub fn wrap_text(text: &str, room: usize) -> Vec<String> {
-    let mut lines = vec![String::new()];
-    let mut used = 0;
-    for word in text.split_whitespace() {
-        let letters: Vec<char> = word.chars().collect();
-        for (index, piece) in letters.chunks(room.max(1)).enumerate() {
-            let fits = used + usize::from(used > 0) + piece.len() <= room && index == 0;
-            if !fits && used > 0 {
-                lines.push(String::new());
-                used = 0;
-            }
-            if let Some(line) = lines.last_mut() {
-                if used > 0 {
-                    line.push(' ');
-                    used += 1;
-                }
-                line.extend(piece);
-                used += piece.len();
-            }
-        }
-    }
-    lines
+    let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
+    // A break at a hyphen would split names such as pgaa-agent.
+    let options = Options::new(room).word_splitter(WordSplitter::NoHyphenation);
+    let lines = textwrap::wrap(&text, options);
+    lines.into_iter().map(String::from).collect()
+}
+
+/// Text without the byte order mark that editors on Windows put at the start of a file.
+#[must_use]
+pub fn strip_byte_order_mark(text: &str) -> &str {
+    text.trim_start_matches('\u{feff}')
 }
 
 /// "now", "12 s", "5 min", "3 h", "2 d".

@@ -63,36 +63,34 @@ pub fn write(path: &Path, bytes: &[u8], mode: u32) -> Result<(), DurableError> {
 }
 
 fn replace(path: &Path, bytes: &[u8], mode: u32) -> Result<(), DurableError> {
-    let mut name = path.file_name().unwrap_or_default().to_owned();
-    name.push(format!(".{}.new", std::process::id()));
-    let temporary = path.with_file_name(name);
-    if let Err(error) = write_and_sync(&temporary, bytes, mode) {
-        // A partial file would occupy the space that is missing.
-        let _ = fs::remove_file(&temporary);
-        return Err(error);
-    }
-    fs::rename(&temporary, path).map_err(io_error("replace", path))?;
+    let mut options = OpenOptions::new();
+    options.write(true).create(true).truncate(true).mode(mode);
+    // The name isn't random, so a container's agent, whose PID repeats, overwrites what a crash has left.
+    let mut file = tempfile::Builder::new()
+        .prefix(path.file_name().unwrap_or_default())
+        .rand_bytes(0)
+        .suffix(&format!(".{}.new", std::process::id()))
+        .make_in(directory_of(path), |temporary| options.open(temporary))
+        .map_err(io_error("create", path))?;
+    file.as_file_mut()
+        .write_all(bytes)
+        .map_err(io_error("write", path))?;
+    file.as_file().sync_all().map_err(io_error("sync", path))?;
+    file.persist(path)
+        .map_err(|it| io_error("replace", path)(it.error))?;
     sync_directory(path)
 }
 
-fn write_and_sync(path: &Path, bytes: &[u8], mode: u32) -> Result<(), DurableError> {
-    let mut file = OpenOptions::new()
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(mode)
-        .open(path)
-        .map_err(io_error("create", path))?;
-    file.write_all(bytes).map_err(io_error("write", path))?;
-    file.sync_all().map_err(io_error("sync", path))
+fn directory_of(path: &Path) -> &Path {
+    match path.parent() {
+        Some(directory) if directory != Path::new("") => directory,
+        Some(_) | None => Path::new("."),
+    }
 }
 
 /// Makes a name in the directory of `path` last.
 fn sync_directory(path: &Path) -> Result<(), DurableError> {
-    let directory = match path.parent() {
-        Some(directory) if directory != Path::new("") => directory,
-        Some(_) | None => Path::new("."),
-    };
+    let directory = directory_of(path);
     let handle = File::open(directory).map_err(io_error("open", directory))?;
     handle.sync_all().map_err(io_error("sync", directory))
 }
@@ -151,6 +149,21 @@ pub fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, DurableE
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_write_sets_the_mode_and_leaves_no_temporary_file_when_it_fails() {
+        use std::os::unix::fs::PermissionsExt;
+        let directory = tempfile::tempdir().unwrap();
+        let [file, occupied] = ["file", "occupied"].map(|name| directory.path().join(name));
+        for mode in [0o600, 0o400] {
+            write(&file, b"x", mode).unwrap();
+            assert_eq!(file.metadata().unwrap().permissions().mode() & 0o777, mode);
+        }
+        fs::create_dir(&occupied).unwrap();
+        let error = write(&occupied, b"x", 0o600).unwrap_err();
+        assert!(error.to_string().starts_with("cannot replace"), "{error}");
+        assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 2);
+    }
 
     #[test]
     fn what_was_written_is_read_and_damage_is_named() {

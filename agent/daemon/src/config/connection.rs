@@ -2,9 +2,9 @@
 
 use crate::state::context::ClusterContext;
 use anyhow::Context;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use pgaa_network::control::ActOutcome;
 use serde_json::json;
-use std::fmt::Write;
 
 /// The text can be saved as the root certificate's file: readers of PEM skip what precedes it.
 pub(super) fn describe_connection(node: &ClusterContext) -> anyhow::Result<ActOutcome> {
@@ -63,12 +63,10 @@ pub(super) fn describe_connection(node: &ClusterContext) -> anyhow::Result<ActOu
 
 /// Percent-encodes a part of a URI.
 fn percent_encode(text: &str) -> String {
-    text.bytes().fold(String::new(), |mut encoded, byte| {
-        let _ = if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
-            write!(encoded, "{}", char::from(byte))
-        } else {
-            write!(encoded, "%{byte:02X}")
-        };
-        encoded
-    })
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
+        .remove(b'-')
+        .remove(b'.')
+        .remove(b'_')
+        .remove(b'~');
+    utf8_percent_encode(text, ESCAPED).to_string()
 }

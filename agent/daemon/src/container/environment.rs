@@ -8,6 +8,7 @@ use log::warn;
 use pgaa_base::config::{Merged, SettingValue, Sources, container_layer};
 use pgaa_base::durable;
 use pgaa_base::trust::JoinToken;
+use pgaa_base::words::strip_byte_order_mark;
 use std::fs;
 use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
@@ -165,9 +166,7 @@ fn read_variable(sources: &Sources, name: &str) -> anyhow::Result<Option<String>
         (None, Some(path)) => {
             let text = fs::read_to_string(path)
                 .with_context(|| format!("{name}_FILE: {path} can't be read"))?;
-            let text = text
-                .trim_start_matches('\u{feff}')
-                .trim_end_matches(['\r', '\n']);
+            let text = strip_byte_order_mark(&text).trim_end_matches(['\r', '\n']);
             ensure!(!text.is_empty(), "{name}_FILE: {path} is empty");
             Ok(Some(text.to_owned()))
         }

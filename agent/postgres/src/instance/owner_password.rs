@@ -1,6 +1,7 @@
 //! Reads the first password of `postgres.owner` from its file.
 
 use pgaa_base::config::PostgresSettings;
+use pgaa_base::words::strip_byte_order_mark;
 use postgres_protocol::password::scram_sha_256;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -32,7 +33,7 @@ impl Verifier {
     pub fn read(file: &Path) -> Result<Verifier, PasswordError> {
         let text = fs::read_to_string(file).map(Zeroizing::new);
         let text = text.map_err(|error| PasswordError::Unreadable(file.into(), error))?;
-        let line = text.trim_start_matches('\u{feff}');
+        let line = strip_byte_order_mark(&text);
         let line = line.trim_end_matches(['\r', '\n']);
         if line.is_empty() || line.contains(['\r', '\n', '\0']) {
             return Err(PasswordError::NotOneLine(file.into()));

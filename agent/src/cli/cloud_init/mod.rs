@@ -19,6 +19,7 @@ use pgaa_base::config;
 use pgaa_base::durable;
 use pgaa_base::trust::JoinToken;
 use pgaa_base::user_data::FileEntry;
+use pgaa_base::words::strip_byte_order_mark;
 use pgaa_postgres::instance::owner_password::Verifier;
 use std::io::Write;
 use std::path::Path;
@@ -195,10 +196,7 @@ fn read_text(file: &Path) -> Result<String, CommandFailure> {
         |why: String| CommandFailure::new(Exit::Configuration, format!("{} {why}", file.display()));
     let text =
         std::fs::read_to_string(file).map_err(|error| wrong(format!("can't be read: {error}")))?;
-    let text = text
-        .trim_start_matches('\u{feff}')
-        .trim()
-        .replace("\r\n", "\n");
+    let text = strip_byte_order_mark(&text).trim().replace("\r\n", "\n");
     let is_odd = |c: char| {
         c.is_control() && !matches!(c, '\n' | '\t') || matches!(c, '\u{2028}' | '\u{2029}')
     };

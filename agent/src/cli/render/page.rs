@@ -72,14 +72,21 @@ impl Page {
         self.text
     }
 
+    /// The escape sequences that start and end the colour of `tint`, where there is colour.
+    #[must_use]
+    pub fn escapes(&self, tint: Tint) -> (&'static str, &'static str) {
+        if self.colour && tint != Tint::Plain {
+            (tint.code(), "\x1b[0m")
+        } else {
+            ("", "")
+        }
+    }
+
     /// `text` in the colour of `tint`, where there is colour.
     #[must_use]
     pub fn tinted(&self, tint: Tint, text: &str) -> String {
-        if self.colour && tint != Tint::Plain {
-            format!("{}{text}\x1b[0m", tint.code())
-        } else {
-            text.to_owned()
-        }
+        let (start, end) = self.escapes(tint);
+        format!("{start}{text}{end}")
     }
 
     /// Writes a line as it is; trailing blanks are dropped.

@@ -2,24 +2,21 @@
 
 use super::page::{Page, Tint};
 use super::sanitize_text;
+use tabled::settings::object::Columns;
+use tabled::settings::peaker::Peaker;
+use tabled::settings::{Alignment, Color, Padding, Style, Width};
 
-/// The alignment of a cell in its column.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Align {
-    /// Text.
-    Left,
-    /// Numbers.
-    Right,
-}
+pub use tabled::grid::config::AlignmentHorizontal as Align;
 
 /// A table that is being filled.
 #[derive(Debug, Clone)]
 pub struct Table {
-    headings: Vec<(String, Align)>,
+    aligns: Vec<Align>,
+    /// The first row has the headings.
     rows: Vec<Vec<(String, Tint)>>,
 }
 
-/// Blanks between two columns.
+/// Blanks after each column.
 const GAP: usize = 2;
 
 /// A column isn't cut below this: what is left would say nothing.
@@ -29,98 +26,54 @@ impl Table {
     /// A table with these headings.
     #[must_use]
     pub fn new(headings: &[(&str, Align)]) -> Table {
-        let headings = headings
-            .iter()
-            .map(|(heading, align)| (sanitize_text(heading), *align))
-            .collect();
+        let cells = headings.iter().map(|it| (it.0.to_owned(), Tint::Faint));
         Table {
-            headings,
-            rows: Vec::new(),
+            aligns: headings.iter().map(|(_, align)| *align).collect(),
+            rows: vec![cells.collect()],
         }
     }
 
     /// Adds a row.
     pub fn add_row(&mut self, cells: Vec<(String, Tint)>) {
-        self.rows.push(
-            cells
-                .into_iter()
-                .map(|(text, tint)| (sanitize_text(&text), tint))
-                .collect(),
-        );
+        self.rows.push(cells);
     }
 
     /// Has it no rows?
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.rows.is_empty()
-    }
-
-    fn widths(&self, room: usize) -> Vec<usize> {
-        let mut widths: Vec<usize> = self
-            .headings
-            .iter()
-            .enumerate()
-            .map(|(column, (heading, _))| {
-                let cells = self.rows.iter().filter_map(|row| row.get(column));
-                let widest = cells
-                    .map(|(text, _)| text.chars().count())
-                    .max()
-                    .unwrap_or(0);
-                widest.max(heading.chars().count())
-            })
-            .collect();
-        let gaps = GAP * widths.len().saturating_sub(1);
-        while widths.iter().sum::<usize>() + gaps > room {
-            let Some(widest) = widths.iter_mut().max() else {
-                break;
-            };
-            if *widest <= WIDTH_MIN {
-                break;
-            }
-            *widest -= 1;
-        }
-        widths
+        self.rows.len() == 1
     }
 
     /// Writes the table onto the page.
     pub fn write(&self, page: &mut Page) {
-        let widths = self.widths(page.columns());
-        let headings: Vec<(String, Tint)> = self
-            .headings
+        let texts = self
+            .rows
             .iter()
-            .map(|(heading, _)| (heading.clone(), Tint::Faint))
-            .collect();
-        self.write_row(page, &widths, &headings);
-        for row in &self.rows {
-            self.write_row(page, &widths, row);
+            .map(|row| row.iter().map(|(text, _)| sanitize_text(text)));
+        let mut table = tabled::Table::from_iter(texts);
+        table.with(Style::empty()).with(Padding::new(0, GAP, 0, 0));
+        for (column, align) in self.aligns.iter().enumerate() {
+            table.modify(Columns::one(column), Alignment::from(*align));
         }
-    }
-
-    fn write_row(&self, page: &mut Page, widths: &[usize], row: &[(String, Tint)]) {
-        let mut line = String::new();
-        for ((text, tint), ((_, align), width)) in row.iter().zip(self.headings.iter().zip(widths))
-        {
-            let text = truncate_to_width(text, *width);
-            let blanks = " ".repeat(width.saturating_sub(text.chars().count()));
-            if !line.is_empty() {
-                line.push_str(&" ".repeat(GAP));
-            }
-            let text = page.tinted(*tint, &text);
-            match align {
-                Align::Left => line.extend([text.as_str(), blanks.as_str()]),
-                Align::Right => line.extend([blanks.as_str(), text.as_str()]),
+        for (row, cells) in self.rows.iter().enumerate() {
+            for (column, (_, tint)) in cells.iter().enumerate() {
+                let (start, end) = page.escapes(*tint);
+                table.modify((row, column), Color::new(start, end));
             }
         }
-        page.line(&line);
+        // The page drops the last column's gap.
+        let room = page.columns() + GAP;
+        table.with(Width::truncate(room).suffix("…").priority(Widest));
+        table.to_string().lines().for_each(|line| page.line(line));
     }
 }
 
-/// Text of at most `width` characters; what is cut shows as '…'.
-#[must_use]
-pub fn truncate_to_width(text: &str, width: usize) -> String {
-    if text.chars().count() <= width {
-        return text.to_owned();
+/// Chooses the next column to cut.
+struct Widest;
+
+impl Peaker for Widest {
+    fn peak(&mut self, _: &[usize], widths: &[usize]) -> Option<usize> {
+        let (column, width) = widths.iter().enumerate().max_by_key(|(_, width)| **width)?;
+        (*width > WIDTH_MIN + GAP).then_some(column)
     }
-    let kept: String = text.chars().take(width.saturating_sub(1)).collect();
-    format!("{kept}…")
 }

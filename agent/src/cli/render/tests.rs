@@ -133,6 +133,22 @@ fn without_colour_no_escape_reaches_the_terminal_and_with_it_only_ours() {
 }
 
 #[test]
+fn a_table_cuts_its_widest_columns_but_leaves_five_characters() {
+    use super::page::Tint;
+    use super::table::{Align, Table};
+    let render = |count: usize, colour| {
+        let mut table = Table::new(&vec![("N", Align::Right); count]);
+        table.add_row(vec![("abcdefghijklmnop".to_owned(), Tint::Good); count]);
+        let mut page = Page::new(40, colour, TimeZone::UTC);
+        table.write(&mut page);
+        page.into_text().lines().last().unwrap().to_owned()
+    };
+    assert_eq!(render(3, false), ["abcdefghijk…"; 3].join("  "));
+    assert_eq!(render(8, false), ["abcd…"; 8].join("  "));
+    assert_eq!(render(8, true), ["\x1b[32mabcd…\x1b[0m"; 8].join("  "));
+}
+
+#[test]
 fn long_words_are_broken_and_nothing_is_lost() {
     let lines = pgaa_base::words::wrap_text("a bb abcdefghij c", 4);
     assert_eq!(lines, ["a bb", "abcd", "efgh", "ij c"]);

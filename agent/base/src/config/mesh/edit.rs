@@ -5,6 +5,7 @@ use crate::config::keys::{self, ConfigKey, KeyKind, PARAMETERS};
 use crate::config::problem::{ConfigError, ConfigProblem, SettingOrigin};
 use crate::config::show::{key_in_section, to_toml};
 use crate::config::sources::Merged;
+use crate::words::strip_byte_order_mark;
 use pgaa_core::cluster::mesh_config::{MeshConfig, MeshFile, SecretText};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -260,7 +261,7 @@ pub fn edits_of_document(
 ) -> Result<Vec<Edit>, ConfigError> {
     let (before, after) = (
         lines_of(path, original),
-        lines_of(path, edited.trim_start_matches('\u{feff}')),
+        lines_of(path, strip_byte_order_mark(edited)),
     );
     let (before, (after, mut problems)) = (before.0, after);
     let removed = before.keys().filter(|name| !after.contains_key(*name));

@@ -6,6 +6,7 @@ use log::debug;
 use pgaa_base::events::EventKind;
 use pgaa_core::failover::home::{SessionsToEnd, Standing};
 use pgaa_core::text::count_noun;
+use procfs::net::{TcpState, tcp, tcp6};
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -61,43 +62,17 @@ pub async fn end_sessions(node: Arc<FailoverContext>, sessions: SessionsToEnd) {
     homes.woken.notify_one();
 }
 
-/// The clients at these addresses that have a TCP connection to this port of the machine.
+/// The clients at these addresses that have a TCP connection to this port of the machine, which can still carry a statement.
 fn connected_clients(port: u16, addresses: &BTreeSet<IpAddr>) -> BTreeSet<SocketAddr> {
-    let tables = ["/proc/net/tcp", "/proc/net/tcp6"]
-        .map(|it| std::fs::read_to_string(it).unwrap_or_default());
-    let connections = tables
-        .iter()
-        .flat_map(|it| it.lines())
-        .filter_map(parse_connection);
-    let clients = connections
-        .filter(|(local, client)| local.port() == port && addresses.contains(&client.ip()));
-    clients.map(|(_, client)| client).collect()
-}
-
-/// Both ends of a connection that can still carry a statement. proc_net(5) has the format.
-fn parse_connection(line: &str) -> Option<(SocketAddr, SocketAddr)> {
-    const ESTABLISHED: &str = "01";
-    const SYN_RECV: &str = "03";
-    let mut fields = line.split_whitespace().skip(1);
-    let ends = (parse_end(fields.next()?)?, parse_end(fields.next()?)?);
-    matches!(fields.next()?, ESTABLISHED | SYN_RECV).then_some(ends)
-}
-
-/// The kernel prints an address as words of 32 bits in the machine's byte order.
-fn parse_end(text: &str) -> Option<SocketAddr> {
-    let (address, port) = text.split_once(':')?;
-    let mut bytes = data_encoding::HEXUPPER.decode(address.as_bytes()).ok()?;
-    for word in bytes.as_chunks_mut().0 {
-        *word = u32::from_be_bytes(*word).to_ne_bytes();
-    }
-    let ip = <[u8; 4]>::try_from(&*bytes).map(IpAddr::from);
-    let ip = ip
-        .or_else(|_| <[u8; 16]>::try_from(&*bytes).map(IpAddr::from))
-        .ok()?;
-    Some(SocketAddr::new(
-        ip.to_canonical(),
-        u16::from_str_radix(port, 16).ok()?,
-    ))
+    // A kernel without IPv6 lacks the second table.
+    let connections = [tcp(), tcp6()].into_iter().flatten().flatten();
+    connections
+        .filter(|it| it.local_address.port() == port)
+        .filter(|it| matches!(it.state, TcpState::Established | TcpState::SynRecv))
+        .map(|it| it.remote_address)
+        .map(|client| SocketAddr::new(client.ip().to_canonical(), client.port()))
+        .filter(|client| addresses.contains(&client.ip()))
+        .collect()
 }
 
 #[cfg(test)]

@@ -27,13 +27,7 @@ pub(super) fn group_summary(group: &IncidentCount) -> String {
     } else {
         "accept"
     };
-    let table_argument = if table
-        .contains(|letter: char| !letter.is_ascii_alphanumeric() && !"._".contains(letter))
-    {
-        format!("'{}'", table.replace('\'', r"'\''"))
-    } else {
-        table.clone()
-    };
+    let table_argument = shlex::try_quote(table).unwrap_or_default();
     format!(
         "{count} incidents of the kind {kind} in {table}, such as {example}. \
          To decide them all: pgaa-agent conflict {verbs} --all --table {table_argument} --kind {kind}"

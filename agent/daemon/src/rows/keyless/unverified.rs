@@ -179,7 +179,7 @@ pub fn keyless_findings(node: &RowsContext) -> Vec<Finding> {
         text: format!("{table} has different rows on the nodes. See them with pgaa-agent verify, and choose the node that is right"),
         command: match table.as_str() {
             LARGE_OBJECTS => verify::SEND_LARGE_OBJECTS.to_owned(),
-            _ => format!("pgaa-agent verify --repair --from NODE '{}'", table.replace('\'', r"'\''")),
+            _ => format!("pgaa-agent verify --repair --from NODE {}", shlex::try_quote(table).unwrap_or_default()),
         },
         subject: Subject::default(),
     });
