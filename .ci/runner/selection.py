@@ -1,6 +1,5 @@
 """Which tests a command means."""
 
-import os
 import re
 import sys
 from typing import NamedTuple
@@ -38,10 +37,10 @@ def filters(tests: list[Test]) -> list[str]:
 
 
 def releases_for(test: Test) -> set[str]:
-    """The released commits that a scenario's source file refers to. Each takes minutes to build."""
+    """The released commits that a scenario's name, or else its source file, refers to. Each takes minutes to build."""
     commits = [line for line in (ROOT / "tests/releases/commits").read_text().splitlines() if line[0] != "#"]
-    if "of_older_releases" in test.name:
-        return set(os.environ.get("UPGRADE_FROM", "").split() or commits[:-1])
+    if named := {commit for commit in commits if commit in test.name}:
+        return named
     if "of_the_newest_release" in test.name:
         return {commits[-1]}
     module = ROOT.joinpath("tests/scenarios", test.binary, *test.name.split("::")[:-1])

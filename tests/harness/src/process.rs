@@ -85,6 +85,11 @@ impl Daemon {
         Ok(self.child.try_wait()?.is_none())
     }
 
+    /// Its exit code, if it has exited.
+    pub fn exit_code(&mut self) -> Result<Option<i32>> {
+        Ok(self.child.try_wait()?.and_then(|status| status.code()))
+    }
+
     /// Sends one signal to the process alone.
     pub fn signal(&self, signal: Signal) -> Result<()> {
         send(self.pid(), signal).with_context(|| format!("{} can't be signalled", self.name))

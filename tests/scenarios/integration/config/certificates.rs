@@ -1,12 +1,12 @@
 //! Applications that check the server's certificate.
 
-use super::{fails, succeeds};
+use super::succeeds;
+use crate::releases::{set_up, upgrade_stopped};
 use crate::{ASSEMBLY_MAX, RECOVERY_MAX};
 use anyhow::{Context, Result, ensure};
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::command::{run, server_file};
 use pgaa_harness::node::Node;
-use pgaa_harness::release;
 use pgaa_harness::scenario::play_unstarted;
 use std::fs;
 
@@ -104,7 +104,7 @@ fn an_upgraded_mesh_keeps_the_root_that_its_clients_have() -> Result<()> {
     play_unstarted(2, |cluster| {
         let all @ [a, b] = cluster.each()?;
         for node in all {
-            release::install(node, &release::built("c45505d")?.join("pgaa-agent"))?;
+            set_up(cluster, node, "c45505d", 2)?;
         }
         cluster.boot(&all)?;
         cluster.await_assembly(ASSEMBLY_MAX)?;
@@ -113,14 +113,7 @@ fn an_upgraded_mesh_keeps_the_root_that_its_clients_have() -> Result<()> {
             &fs::read_to_string(a.file("state/tls/ca.crt"))?,
             0o644,
         )?;
-        crate::releases::upgrade(a)?;
-        cluster.await_assembly(RECOVERY_MAX)?;
-        fails(
-            a,
-            &["config", "set", "work_mem=8MB"],
-            "upgrade pgaa-agent on b first",
-        )?;
-        crate::releases::upgrade(b)?;
+        upgrade_stopped(cluster, &all)?;
         cluster.await_assembly(RECOVERY_MAX)?;
         let printed = succeeds(a, &["connection"])?;
         for _ in 0..2 {

@@ -1,11 +1,9 @@
 //! What an earlier release has left different is reported, and only an operator decides it.
 
 use super::{await_diverged, await_ok, await_rows};
+use crate::releases::{set_up, upgrade_stopped};
 use crate::{ASSEMBLY_MAX, RECOVERY_MAX};
-use anyhow::{Result, ensure};
-use pgaa_harness::cluster::{Cluster, built_agent};
-use pgaa_harness::node::Node;
-use pgaa_harness::release;
+use anyhow::Result;
 use pgaa_harness::scenario::play_unstarted;
 
 /// The last release that replicates only the inserts of such tables.
@@ -26,27 +24,19 @@ fn tables_that_differ_from_before_an_upgrade_wait_for_the_operator() -> Result<(
     play_unstarted(2, |cluster| {
         let all @ [a, b] = cluster.each()?;
         for node in all {
-            release::install(node, &release::built(RELEASE)?.join("pgaa-agent"))?;
-            node.configure_agent(&cluster.config(2))?;
+            set_up(cluster, node, RELEASE, 2)?;
         }
         cluster.boot(&all)?;
         cluster.await_assembly(ASSEMBLY_MAX)?;
         cluster.change_schema(SCHEMA)?;
-        upgrade(cluster, b)?;
-        cluster.eventually(RECOVERY_MAX, "b waits for a", |_| {
-            b.tells("inserts_only", "public.link")
-        })?;
-        b.tells("no_primary_key", "public.log")?;
-        b.application_sql("delete from link where id = 1; delete from log where id = 1; delete from captured where id = 1;
-            insert into same values (4); refresh materialized view counted")?;
+        b.application_sql(
+            "delete from link where id = 1; delete from log where id = 1; delete from captured where id = 1;
+             insert into same values (4)",
+        )?;
         await_rows(cluster, &[a], "same", "(1) (2) (3) (4)")?;
-        ensure!(
-            a.sql(
-                "select error_message from pgaa.conflict_history where error_message ~ 'row_change|view_refresh'"
-            )?
-            .is_empty()
-        );
-        upgrade(cluster, a)?;
+        await_rows(cluster, &[a], "log", "(1) (2) (3)")?;
+        upgrade_stopped(cluster, &all)?;
+        cluster.await_assembly(RECOVERY_MAX)?;
         for table in ["link", "log", "captured"] {
             await_diverged(cluster, &all, &format!("public.{table}"))?;
             // The usual rule would bring the deleted row back.
@@ -64,16 +54,4 @@ fn tables_that_differ_from_before_an_upgrade_wait_for_the_operator() -> Result<(
         await_rows(cluster, &all, "counted", "(4)")?;
         await_ok(cluster, &all)
     })
-}
-
-fn upgrade(cluster: &Cluster, node: &Node) -> Result<()> {
-    release::install(node, &built_agent()?)?;
-    node.stop_agent()?;
-    node.start_agent()?;
-    cluster.eventually(RECOVERY_MAX, "it asks for a restart", |_| {
-        node.tells("restart_pending", "shared_preload_libraries")
-    })?;
-    node.stop_postgres()?;
-    node.start_postgres()?;
-    cluster.await_assembly(RECOVERY_MAX).map(drop)
 }

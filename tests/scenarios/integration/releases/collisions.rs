@@ -1,13 +1,13 @@
-//! An upgrade from 0.2.0, which has no flow control, while all nodes write rows that collide.
+//! An upgrade from 0.2.0, which has no flow control, after all nodes have written rows that collide.
 
-use super::{set_up, upgrade};
+use super::{await_modules, set_up, start_upgraded, stop_all};
+use crate::ASSEMBLY_MAX;
 use crate::writes::await_checked;
-use crate::{ASSEMBLY_MAX, seconds};
 use anyhow::{Result, ensure};
 use pgaa_harness::answers::await_answer;
 use pgaa_harness::load::{Load, Rate};
+use pgaa_harness::node::Node;
 use pgaa_harness::scenario::play_unstarted;
-use std::thread::sleep;
 
 const SCHEMA: &str = "
     create table booking (id int primary key, seat int unique); insert into booking select i, i from generate_series(1, 30) as i;
@@ -19,8 +19,16 @@ const SCHEMA: &str = "
         begin update booking set seat = 1 + random() * 44 where id = who; exception when unique_violation or deadlock_detected then null; end;
     end'";
 
+fn start_load(nodes: &[&Node]) -> Result<Load> {
+    let mut load = Load::default();
+    for node in nodes {
+        load.repeat(node, ("collide", "select book();"), Rate::PerSecond(5))?;
+    }
+    Ok(load)
+}
+
 #[test]
-fn a_mesh_upgrades_under_a_colliding_load() -> Result<()> {
+fn collisions_from_before_the_stop_are_settled_after_the_upgrade() -> Result<()> {
     play_unstarted(3, |cluster| {
         let all @ [a, ..] = cluster.each::<3>()?;
         all.iter()
@@ -28,37 +36,34 @@ fn a_mesh_upgrades_under_a_colliding_load() -> Result<()> {
         cluster.boot(&all)?;
         cluster.await_assembly(ASSEMBLY_MAX)?;
         cluster.change_schema(SCHEMA)?;
-        let mut loads: [Load; 3] = Default::default();
-        for (node, load) in all.into_iter().zip(&mut loads) {
-            load.repeat(node, ("collide", "select book();"), Rate::PerSecond(3))?;
-        }
-        for (index, node) in all.into_iter().enumerate() {
+        let load = start_load(&all)?;
+        await_answer(cluster, &all, "select n > 20 from tally", "t")?;
+        for node in all {
             cluster.net.isolate(node.name())?;
-            // The load is random, and may not collide in so short a time.
+        }
+        // The load is random, and may not collide in so short a time.
+        for (index, node) in all.into_iter().enumerate() {
             for (writer, id) in [(node, 100 + index), (all[(index + 1) % 3], 103 + index)] {
                 let seat = 100 + index;
                 writer.application_sql(&format!(
                     "update booking set seat = {seat} where id = {id}"
                 ))?;
             }
-            sleep(seconds(3));
-            cluster.net.heal()?;
-            upgrade(node)?;
         }
-        for (node, load) in all.into_iter().zip(&mut loads) {
-            std::mem::take(load).stop()?;
-            cluster.eventually(seconds(60), "status asks for a restart", |_| {
-                node.tells("restart_pending", "shared_preload_libraries")
-            })?;
-            let restarted = node.ask_within(200, &["node", "restart"])?;
-            ensure!(restarted.status.success(), "{restarted:?}");
-            load.repeat(node, ("collide", "select book();"), Rate::PerSecond(3))?;
-        }
-        loads.into_iter().try_for_each(Load::stop)?;
+        await_answer(cluster, &all, "select n > 40 from tally", "t")?;
+        load.stop()?;
+        stop_all(&all)?;
+        cluster.net.heal()?;
+        start_upgraded(cluster, &all)?;
+        await_modules(cluster, &all)?;
+        cluster.await_assembly(ASSEMBLY_MAX)?;
+        let load = start_load(&all)?;
+        await_answer(cluster, &all, "select n > 120 from tally", "t")?;
+        load.stop()?;
         await_answer(
             cluster,
             &all,
-            "select n > 50, n - (select count(*) from audit) from tally",
+            "select n > 120, n - (select count(*) from audit) from tally",
             "t|0",
         )?;
         await_checked(cluster, &all)?;

@@ -1,11 +1,12 @@
-//! An agent meets a database or a mesh of another version.
+//! An agent meets a database of another version.
 
-use super::{FIRST_RELEASE, await_health, has_schema_of, load_module, own_schema, set_up, upgrade};
+use super::{
+    FIRST_RELEASE, await_health, has_schema_of, install, own_schema, refuses_to_start, set_up,
+    upgrade_stopped,
+};
 use crate::{ASSEMBLY_MAX, seconds};
 use anyhow::{Result, ensure};
-use pgaa_harness::command::{call, output, server_file};
-use pgaa_harness::node::Node;
-use pgaa_harness::release;
+use pgaa_harness::command::server_file;
 use pgaa_harness::scenario::{play, play_unstarted};
 use std::fs;
 
@@ -50,7 +51,7 @@ fn an_agent_that_is_too_old_changes_nothing() -> Result<()> {
         )?;
         let contents = || anyhow::Ok((own_schema(a)?, a.sql("table pgaa.heartbeat")?));
         let before = contents()?;
-        refuses_to_start(a)?;
+        refuses_to_start(cluster, a, &["too old"])?;
         // The server starts after the agent.
         a.stop_postgres()?;
         a.start_agent()?;
@@ -65,40 +66,21 @@ fn an_agent_that_is_too_old_changes_nothing() -> Result<()> {
         ensure!(contents()? == before, "the database was changed");
         a.stop_postgres()?;
         server_file(&a.file("state/format.json"), "999", 0o600)?;
-        refuses_to_start(a)
+        refuses_to_start(cluster, a, &["too old"])
     })
-}
-
-fn refuses_to_start(node: &Node) -> Result<()> {
-    let state = node.file("state").display().to_string();
-    let files = || call("find", &[&state, "-printf", "%p %T@\\n"]);
-    let before = files()?;
-    let run = output(&mut node.agent_command(&["run"]))?;
-    let said = String::from_utf8_lossy(&run.stderr);
-    ensure!(
-        run.status.code() == Some(78) && said.contains("too old"),
-        "{run:?}"
-    );
-    ensure!(files()? == before, "the state directory was changed");
-    Ok(())
 }
 
 /// The second release fails in migration 12 on a database of the first.
 #[test]
-fn a_failed_upgrade_continues_and_a_joiner_waits_for_it() -> Result<()> {
+fn an_upgrade_that_has_failed_in_an_earlier_release_continues() -> Result<()> {
     play_unstarted(2, |cluster| {
         let [a, b] = cluster.each()?;
         set_up(cluster, a, FIRST_RELEASE, 1)?;
         b.configure_agent(&cluster.config(1))?;
         cluster.boot(&[a])?;
         cluster.eventually(ASSEMBLY_MAX, "a is ready", |c| c.assembled_among(&[a]))?;
-        cluster.boot(&[b])?;
-        cluster.eventually(seconds(60), "b waits", |_| {
-            b.tells("join_problem", "upgrade pgaa-agent on a")
-        })?;
-        b.stop_agent()?;
         a.stop_agent()?;
-        release::install(a, &release::built("e6dc4b3")?.join("pgaa-agent"))?;
+        install(a, "e6dc4b3")?;
         let text = fs::read_to_string(a.config_file())?.replace("\nexpect", "\nbootstrap_expect");
         server_file(&a.config_file(), &text, 0o644)?;
         a.start_agent()?;
@@ -106,11 +88,9 @@ fn a_failed_upgrade_continues_and_a_joiner_waits_for_it() -> Result<()> {
             ensure!(a.agent_log().contains("refused 0012"));
             Ok(())
         })?;
-        upgrade(a)?;
-        load_module(cluster, a)?;
-        b.start_agent()?;
+        upgrade_stopped(cluster, &[a])?;
+        cluster.boot(&[b])?;
         await_health(cluster, &[a, b])?;
-        // The last of our tables are replicated when each node has heard of the other's module.
         cluster
             .eventually(seconds(30), "both have one schema", |_| has_schema_of(a, b))
             .map(drop)

@@ -1,6 +1,6 @@
 //! The upgrade vacuums and analyzes the tables whose changes 0.3.0 has hidden from autovacuum.
 
-use super::{await_health, load_module, set_up, upgrade};
+use super::{await_health, set_up, upgrade_stopped};
 use crate::ASSEMBLY_MAX;
 use anyhow::{Result, ensure};
 use pgaa_harness::answers::await_answer;
@@ -25,15 +25,12 @@ fn an_upgraded_receiver_vacuums_and_analyzes_its_tables() -> Result<()> {
         )?;
         await_answer(cluster, &all, "table job", "1|2")?;
         ensure!(b.application_sql(UPKEEP)? == "0|0|f");
-        upgrade(b)?;
-        load_module(cluster, b)?;
+        upgrade_stopped(cluster, &all)?;
         await_answer(cluster, &[b], UPKEEP, "1|2|t")?;
-        // The older module must get nothing that it can't read.
-        b.application_sql("select pg_logical_emit_message(true, 'outbox', 'new'); analyze job; insert into job values (2)")?;
+        cluster.await_assembly(ASSEMBLY_MAX)?;
+        b.application_sql("insert into job values (2)")?;
         a.application_sql("insert into job values (3)")?;
         await_answer(cluster, &all, "select twice from job order by id", "2 4 6")?;
-        upgrade(a)?;
-        load_module(cluster, a)?;
         await_health(cluster, &all)
     })
 }

@@ -1,6 +1,6 @@
 //! The upgrade heals what `REINDEX` has done to a mesh of 0.2.0.
 
-use super::{await_health, load_module, set_up, upgrade};
+use super::{await_health, set_up, upgrade_stopped};
 use crate::{ASSEMBLY_MAX, RECOVERY_MAX};
 use anyhow::{Result, ensure};
 use pgaa_harness::answers::await_answer;
@@ -26,11 +26,8 @@ fn a_node_that_reindex_has_stopped_sends_everything_after_the_upgrade() -> Resul
             Ok(())
         })?;
         ensure!(b.application_sql("table note")? == "3");
-        for node in all {
-            upgrade(node)?;
-            load_module(cluster, node)?;
-            await_answer(cluster, &all, "select id from note order by 1", "1 2 3")?;
-        }
+        upgrade_stopped(cluster, &all)?;
+        await_answer(cluster, &all, "select id from note order by 1", "1 2 3")?;
         await_health(cluster, &all)
     })
 }

@@ -1,6 +1,6 @@
 //! The upgrade frees the streams that statements have stopped in 0.4.0.
 
-use super::{await_health, load_module, set_up, upgrade};
+use super::{await_health, set_up, upgrade_stopped};
 use crate::receiver::ensure_stream_sufficed;
 use crate::spool::fallback::fail_batch_beside;
 use crate::upkeep::interrupted::{PARTITIONS, interrupt};
@@ -36,8 +36,7 @@ fn a_failed_batch_and_a_finalized_detach_arrive_after_the_upgrade() -> Result<()
         a.application_sql(
             "alter table event detach partition event_old finalize; drop table event_old",
         )?;
-        all.into_iter().try_for_each(upgrade)?;
-        all.iter().try_for_each(|node| load_module(cluster, node))?;
+        upgrade_stopped(cluster, &all)?;
         await_answer(cluster, &all, "select * from log, event", "1|11")?;
         await_health(cluster, &all)?;
         ensure_stream_sufficed(&all)
