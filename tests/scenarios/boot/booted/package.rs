@@ -66,7 +66,7 @@ fn an_upgrade_under_load_breaks_no_edge() -> Result<()> {
     })
 }
 
-/// The upgrade asks for one restart, which brings the server module and its triggers.
+/// The upgrade asks for one restart, which loads its server module.
 fn loads_the_module(yard: &Yard, machine: &Machine) -> Result<()> {
     let report = machine.status()?;
     let findings = report.findings;
@@ -74,9 +74,7 @@ fn loads_the_module(yard: &Yard, machine: &Machine) -> Result<()> {
         findings.iter().all(|f| f.code != "hba_error"),
         "{findings:?}"
     );
-    let mut pending = report.node.restart_pending;
-    // Releases before 0.2.0 had a log of their own.
-    pending.retain(|setting| setting != "logging_collector");
+    let pending = report.node.restart_pending;
     ensure!(pending == ["shared_preload_libraries"], "{pending:?}");
     machine.run("pgaa-agent", &["node", "restart"])?;
     yard.eventually(seconds(60), "the module is loaded", || {

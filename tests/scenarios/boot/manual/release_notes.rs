@@ -1,7 +1,7 @@
-//! The release notes' steps for a mesh of 0.5.0 in which two sites write.
+//! The manual's two upgrades, of a mesh in which two sites write.
 
 use super::page::{Section, follow};
-use super::production::{fetch, reboot_under_load, start_tenant, through};
+use super::production::{reboot_under_load, start_tenant, through};
 use super::{MESH_MAX, PASSWORD, application, await_no_problems};
 use crate::booted::examples::add_balancer;
 use crate::image::package;
@@ -12,20 +12,23 @@ use anyhow::{Context, Result, ensure};
 use pgaa_harness::command::{clean, run};
 use pgaa_harness::release;
 use pgaa_harness::tenants::{self, Tenant};
+use pgaa_postgres::newest_migration;
 use std::fs;
 
-const RELEASE: &str = "d4a53dc";
+/// 0.5.0, which can't run beside this version.
+const OUTDATED: &str = "d4a53dc";
 const SITES: [&str; 2] = ["fra", "ams"];
 
-/// The options of that release's production.md, without the package's URL and the backups.
+/// The options of production.md, without the package's URL and the backups. The sites have no roles yet.
 const RENDER: &str = "cloud-init render --name shop --bootstrap-expect 3 --seeds 10.77.0.11,10.77.0.12,10.77.0.13 \
     --site-file fra=fra --site-file ams=ams --witness-site par --witness-file par \
     --owner shop --owner-password-file password --clients 10.77.0.0/24 \
-    --set network.probes=0.0.0.0:7434 --set network.http=0.0.0.0:7433 --set slots.reserve_percent=2";
+    --set network.probes=0.0.0.0:7434 --set network.http=0.0.0.0:7433 --set slots.reserve_percent=2 \
+    --set writes.mode=any";
 
-/// Boots two servers, a witness and two load balancers, all from what the release has printed.
-fn boot_release(yard: &mut Yard) -> Result<()> {
-    let (released, laptop) = (release::built(RELEASE)?, yard.directory().join("laptop"));
+/// Boots two servers and a witness from what the release has printed, and gives each the current package.
+fn boot_release(yard: &mut Yard, release: &str) -> Result<()> {
+    let (released, laptop) = (release::built(release)?, yard.directory().join("laptop"));
     fs::create_dir(&laptop)?;
     fs::write(laptop.join("password"), PASSWORD)?;
     run(clean(released.join("pgaa-agent"))
@@ -38,16 +41,10 @@ fn boot_release(yard: &mut Yard) -> Result<()> {
     yard.switch_on()?;
     let [fra, ams, _] = yard.each()?;
     yard.await_mesh(MESH_MAX, &[fra, ams])?;
-    // Each server hashes the first password with a salt of its own, and the old pooler keeps the hash that was printed.
-    let hash = |it: &Machine| it.sql("select rolpassword from pg_authid where rolname = 'shop'");
-    yard.eventually(seconds(60), "the owner has one password hash", || {
-        ensure!(hash(fra)?.starts_with("SCRAM") && hash(fra)? == hash(ams)?);
-        Ok(())
-    })?;
-    let printed = SITES.map(|site| fra.run("pgaa-agent", &["balancer", "--site", site]));
-    printed
-        .into_iter()
-        .try_for_each(|it| add_balancer(yard, &(it? + "\n")))
+    let next = package(yard.directory(), VERSION)?;
+    let name = next.file_name().context("the package has no name")?;
+    let put = |it: &Machine| it.put(&next, &format!("root/{}", name.display()));
+    yard.machines().iter().try_for_each(put)
 }
 
 fn await_local_writes(yard: &Yard, applications: &[Tenant; 2]) -> Result<()> {
@@ -61,7 +58,7 @@ fn await_local_writes(yard: &Yard, applications: &[Tenant; 2]) -> Result<()> {
     .map(drop)
 }
 
-/// Performs a step while both sites write as the owner, through the old load balancers. No commit that has returned may be lost.
+/// Performs a step while both sites write as the owner, through the release's load balancers. No commit that has returned may be lost.
 fn under_load<T>(yard: &Yard, step: impl FnOnce() -> Result<T>) -> Result<()> {
     let [fra, ams, _, in_fra, in_ams] = yard.each()?;
     let applications = [
@@ -82,58 +79,138 @@ fn under_load<T>(yard: &Yard, step: impl FnOnce() -> Result<T>) -> Result<()> {
     Ok(())
 }
 
-fn upgrade(yard: &Yard, [pause, install, resume, restart]: &[String; 4]) -> Result<()> {
-    let [fra, ams, witness, in_fra, in_ams] = yard.each()?;
-    yard.eventually(seconds(60), "the tables are created", || {
-        through(in_fra, tenants::SCHEMA).map(drop)
-    })?;
-    yard.await_answer(&[fra, ams], "select count(*) from tenant", "2")?;
-    let next = package(yard.directory(), VERSION)?;
-    let name = next.file_name().context("the package has no name")?;
-    for (machine, proxy) in [(fra, Some(in_fra)), (ams, Some(in_ams)), (witness, None)] {
-        machine.put(&next, &format!("root/{}", name.display()))?;
-        under_load(yard, || {
-            proxy.map(|it| follow(it, pause)).transpose()?;
-            follow(machine, install)?;
-            proxy.map(|it| follow(it, resume)).transpose()
-        })?;
-    }
-    under_load(yard, || follow(fra, restart))?;
-    await_no_problems(yard, &[fra, ams])
+/// Both servers have this version's module and schema, and report no problem.
+fn is_upgraded(yard: &Yard, servers: &[&Machine]) -> Result<()> {
+    let module = include_str!("../../../../agent/module/VERSION").trim();
+    yard.await_answer(servers, "show pgaa.module_version", module)?;
+    let format = newest_migration().to_string();
+    yard.await_answer(servers, "select max(number) from pgaa.migration", &format)?;
+    await_no_problems(yard, servers)
 }
 
 #[test]
-fn two_sites_upgrade_under_load_and_adopt_site_roles() -> Result<()> {
-    let password = PASSWORD.replace('\'', "''");
-    let [steps @ .., balancers, roles] = Section::of("release-notes", "Upgrade from 0.5.0")?
-        .with("one secret", &password)?
-        .with("another secret", &password)?
-        .with("0.6.0_amd64.deb", &format!("{VERSION}_*.deb"))?
-        .commands::<6>()?;
+fn two_sites_of_the_newest_release_upgrade_under_load_and_adopt_site_roles() -> Result<()> {
+    let [install, restart] = Section::of("release-notes", "Upgrade from 0.6.0")?
+        .with("0.7.0_amd64.deb", &format!("{VERSION}_*.deb"))?
+        .commands()?;
     play_with(0, String::new(), |yard| {
-        boot_release(yard)?;
-        upgrade(yard, &steps)?;
-
-        // Only fra gets a new load balancer.
-        let printed = fetch(&yard.machines()[0], &balancers, "balancer-fra")?;
-        add_balancer(yard, &printed)?;
-        let [fra, ams, _, old_in_fra, in_ams, in_fra] = yard.each()?;
-        old_in_fra.power_off()?;
-        follow(fra, &roles)?;
-        let users = fra.run("pgaa-agent", &["balancer", "userlist.txt"])?;
-        let reload = "echo \"$1\" >/etc/pgbouncer/userlist.txt; systemctl reload pgbouncer";
-        in_ams.run("sh", &["-euc", reload, "reload", &users])?;
-        yard.eventually(seconds(30), "the new pooler knows the roles", || {
-            let url = "postgresql://shop_fra@127.0.0.1:6432/shop?sslmode=require";
-            let password = format!("PGPASSWORD={PASSWORD}");
-            in_fra
-                .run("env", &[&password, "psql", url, "-c", "select"])
-                .map(drop)
+        boot_release(yard, release::newest()?)?;
+        for site in SITES {
+            let printed = yard.machines()[0].run("pgaa-agent", &["balancer", "--site", site])?;
+            add_balancer(yard, &(printed + "\n"))?;
+        }
+        let [fra, ams, witness, in_fra, in_ams] = yard.each()?;
+        yard.eventually(seconds(60), "the tables are created", || {
+            through(in_fra, tenants::SCHEMA).map(drop)
         })?;
-
-        let write = "set role shop_fra; update tenant set id = id where id = 0";
-        fra.sql(write)?;
-        ensure!(ams.sql(write).is_err(), "both sites write as shop_fra");
+        yard.await_answer(&[fra, ams], "select count(*) from tenant", "2")?;
+        for machine in [fra, ams, witness] {
+            under_load(yard, || follow(machine, &install))?;
+        }
+        under_load(yard, || follow(fra, &restart))?;
+        is_upgraded(yard, &[fra, ams])?;
+        adopt_site_roles(yard)?;
         reboot_under_load(yard, [fra, ams], [in_fra, in_ams])
     })
+}
+
+/// The load balancers follow by themselves.
+fn adopt_site_roles(yard: &Yard) -> Result<()> {
+    let [fra, ams, _, in_fra, in_ams] = yard.each()?;
+    let password = PASSWORD.replace('\'', "''");
+    for site in SITES {
+        fra.sql(&format!(
+            "create role shop_{site} login password '{password}' in role shop"
+        ))?;
+    }
+    let page = Section::page("site-homes")?;
+    follow(
+        fra,
+        page.options("pgaa-agent config set writes.site_roles.fra=")?,
+    )?;
+    for (site, proxy) in SITES.into_iter().zip([in_fra, in_ams]) {
+        yard.eventually(seconds(30), "the pooler knows its site's role", || {
+            let url = format!("postgresql://shop_{site}@127.0.0.1:6432/shop?sslmode=require");
+            let password = format!("PGPASSWORD={PASSWORD}");
+            proxy
+                .run("env", &[&password, "psql", &url, "-c", "select"])
+                .map(drop)
+        })?;
+    }
+    let write = "set role shop_fra; update tenant set id = id where id = 0";
+    fra.sql(write)?;
+    ensure!(ams.sql(write).is_err(), "both sites write as shop_fra");
+    Ok(())
+}
+
+#[test]
+fn two_sites_of_d4a53dc_refuse_a_rolling_upgrade_and_upgrade_with_all_nodes_stopped() -> Result<()>
+{
+    const NOTES: &str = "select string_agg(text, ' ' order by text) from note";
+    let page = Section::of("upgrades", "With all nodes stopped")?
+        .with("<new version>_amd64.deb", &format!("{VERSION}_*.deb"))?;
+    let ([stop, install, start], wait) = (page.commands()?, page.options("pgaa-agent wait")?);
+    play_with(0, String::new(), |yard| {
+        boot_release(yard, OUTDATED)?;
+        let all @ [fra, ams, witness] = yard.each()?;
+        let servers = [fra, ams];
+        let follow_on = |machines: &[&Machine], block: &str| {
+            machines
+                .iter()
+                .try_for_each(|it| follow(it, block).map(drop))
+        };
+        application(
+            fra,
+            "create table note (id serial primary key, text text); insert into note (text) values ('1fra')",
+        )?;
+        yard.await_answer(&servers, NOTES, "1fra")?;
+        is_refused_and_returns(yard, ams, &install)?;
+        application(ams, "insert into note (text) values ('2ams')")?;
+
+        follow_on(&servers, wait)?;
+        follow_on(&all, &stop)?;
+        follow_on(&all, &install)?;
+        for machine in all {
+            let state = machine.property("pgaa-agent", "ActiveState")?;
+            ensure!(
+                state == "inactive",
+                "the agent of {} is {state}",
+                machine.name()
+            );
+        }
+        follow_on(&servers, &start)?;
+        follow(witness, &start.replace("postgresql ", ""))?;
+        follow_on(&servers, wait)?;
+        is_upgraded(yard, &servers)?;
+
+        application(
+            ams,
+            "alter table note add seen bool; insert into note (text) values ('3ams')",
+        )?;
+        application(fra, "insert into note (text) values ('4fra')")?;
+        yard.await_answer(&servers, NOTES, "1fra 2ams 3ams 4fra")
+            .map(drop)
+    })
+}
+
+/// The package is installed on one running node. Its agent stays down, and the earlier package works again.
+fn is_refused_and_returns(yard: &Yard, machine: &Machine, install: &str) -> Result<()> {
+    ensure!(
+        follow(machine, install).is_err(),
+        "apt has reported no failure"
+    );
+    ensure!(machine.property("pgaa-agent", "ExecMainStatus")? == "78");
+    let log = machine.run("journalctl", &["--unit=pgaa-agent", "--output=cat"])?;
+    ensure!(
+        log.contains("upgrade to 0.6.0 first") && log.contains("stop all nodes"),
+        "{log}"
+    );
+    let earlier = release::built(OUTDATED)?.join("pgaa-agent.deb");
+    machine.put(&earlier, "root/earlier.deb")?;
+    follow(
+        machine,
+        "apt install --allow-downgrades ./earlier.deb; systemctl start pgaa-agent",
+    )?;
+    let [fra, ams, _] = yard.each()?;
+    yard.await_mesh(MESH_MAX, &[fra, ams]).map(drop)
 }
