@@ -2,14 +2,11 @@
 
 use super::act::{self, Dsns};
 use super::blocked;
+use super::observation::{NodeObserver, Observation};
 use super::upgrade;
 use crate::cluster::heartbeat;
-use crate::config::next_start::StartJudge;
 use crate::failover::home;
-use crate::failover::sickness;
-use crate::local::providers::member_dsn;
 use crate::local::server_conf::run_blocking;
-use crate::schema::order;
 use crate::state::agent::AgentState;
 use crate::state::context::DaemonContext;
 use crate::{clock, join};
@@ -17,28 +14,22 @@ use log::{debug, error, warn};
 use pgaa_base::durable::DurableError;
 use pgaa_base::events::EventKind;
 use pgaa_core::clock::distrust::Distrust;
-use pgaa_core::cluster::lifecycle::Lifecycle;
-use pgaa_core::cluster::record::{Catalog, HomeAnnouncement, JoinPhase, NodeRecord};
-use pgaa_core::cluster::roster::Roster;
+use pgaa_core::cluster::record::{HomeAnnouncement, NodeRecord};
 use pgaa_core::cluster::state::NodeState;
-use pgaa_core::ids::NodeId;
-use pgaa_core::observed::{ApplyFailure, Fact, Observed, PostgresFacts};
 use pgaa_core::plan::action::Action;
 use pgaa_core::plan::check::check_plan;
 use pgaa_core::plan::memory::Memory;
-use pgaa_core::plan::{Inputs, Plan, make_plan, roles, state_of};
+use pgaa_core::plan::{Plan, make_plan, roles, state_of};
 use pgaa_core::reconcile::idle::IdleTimer;
 use pgaa_core::reconcile::publish::{PublishedFacts, Publisher};
 use pgaa_core::reconcile::report::build_report;
 use pgaa_core::reconcile::{self, IDLE_INTERVAL, PlanOutcome};
 use pgaa_core::status::{HomeReport, StatusReport, shared};
-use pgaa_core::time::{Mono, Now, Wall};
-use pgaa_core::wal_guard::DiskFacts;
+use pgaa_core::time::{Mono, Wall};
 use pgaa_network::telemetry::Systemd;
+use pgaa_postgres as postgres;
 use pgaa_postgres::instance::owner_password::Verifier;
 use pgaa_postgres::instance::provision::needed_now;
-use pgaa_postgres::{self as postgres, Inspector};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -60,8 +51,7 @@ pub struct Reconciler {
     node: Arc<DaemonContext>,
     systemd: Systemd,
     memory: Memory,
-    inspector: Inspector,
-    judge: StartJudge,
+    observer: NodeObserver,
     publisher: Publisher,
     state: Option<NodeState>,
     since: Wall,
@@ -78,34 +68,6 @@ pub struct Reconciler {
     roles_carried: Option<Mono>,
     has_set_password: bool,
     idle: IdleTimer,
-    /// The catalog of the last observation.
-    catalog: Catalog,
-}
-
-/// One iteration's observations.
-struct Observation {
-    now: Now,
-    lifecycle: Lifecycle,
-    roster: Option<Roster>,
-    observed: Observed,
-    catalogs: BTreeMap<NodeId, Fact<Catalog>>,
-    dsns: Dsns,
-}
-
-impl Observation {
-    fn inputs<'a>(&'a self, node: &'a AgentState, memory: &'a Memory) -> Inputs<'a> {
-        Inputs {
-            now: self.now.mono,
-            me: node.id(),
-            policy: &node.settings.policy,
-            lifecycle: &self.lifecycle,
-            roster: self.roster.as_ref(),
-            observed: &self.observed,
-            memory,
-            catalogs: &self.catalogs,
-            dsns: &self.dsns,
-        }
-    }
 }
 
 impl Reconciler {
@@ -131,8 +93,7 @@ impl Reconciler {
             node,
             systemd,
             memory: Memory::default(),
-            inspector: Inspector::default(),
-            judge: StartJudge::default(),
+            observer: NodeObserver::default(),
             publisher,
             state: None,
             since,
@@ -144,7 +105,6 @@ impl Reconciler {
             roles_carried: None,
             has_set_password: false,
             idle: IdleTimer::default(),
-            catalog: Catalog::default(),
         }
     }
 
@@ -181,12 +141,12 @@ impl Reconciler {
 
     /// One turn. Returns how long the next may wait when nothing wakes it.
     async fn run_once(&mut self) -> Duration {
-        let mut observation = self.observe().await;
+        let mut observation = self.observer.observe(&self.node).await;
         if blocked::keep_last_report(&self.node, &observation.observed) {
             return IDLE_INTERVAL;
         }
         if self.upgrade_if_due(&observation).await {
-            observation = self.observe().await;
+            observation = self.observer.observe(&self.node).await;
         }
         self.note_observation(&observation);
         let node = Arc::clone(&self.node);
@@ -212,7 +172,7 @@ impl Reconciler {
         // Observe again before a slot or session is sacrificed. On a full disk the steps above can take long, and somebody may have made
         // room meanwhile.
         if plan.frees_wal() {
-            let newer = self.observe().await;
+            let newer = self.observer.observe(&self.node).await;
             plan.confirm(&make_plan(&newer.inputs(&node, &self.memory)));
         }
         let outcome = self
@@ -242,7 +202,7 @@ impl Reconciler {
             if let Ok(outcome) = tokio::time::timeout(RENEWAL, &mut work).await {
                 return outcome;
             }
-            let observation = self.observe().await;
+            let observation = self.observer.observe(&self.node).await;
             if blocked::keep_last_report(&node, &observation.observed) {
                 continue;
             }
@@ -340,54 +300,6 @@ impl Reconciler {
         tokio::select! {
             outcome = acting => outcome,
             () = waking => PlanOutcome::default(),
-        }
-    }
-
-    async fn observe(&mut self) -> Observation {
-        let node = &self.node;
-        let now = node.clocks.now();
-        let lifecycle = node.cluster.lifecycle();
-        // Read it before the server is observed: what a member says it has applied was there before.
-        let roster = node.cluster.roster();
-        let mut postgres = if node.settings.policy.is_witness {
-            Fact::Unknown("a witness has none".to_owned())
-        } else {
-            node.postgres.observer.observe(node.clocks).await
-        };
-        self.judge.inspect(node, &mut postgres).await;
-        if let Fact::Known(facts) = &mut postgres {
-            self.inspector.inspect(&node.settings, now.mono, facts);
-            if node.server.remember(facts) {
-                node.for_cluster.formation.wake();
-            }
-        }
-        if postgres.known().map(|facts| facts.catalog) != Some(self.catalog.digest) {
-            self.catalog = postgres.known().map(own_catalog).unwrap_or_default();
-        }
-        let catalogs = roster
-            .as_ref()
-            .map(|r| ready_digests(r, node.id()))
-            .unwrap_or_default();
-        Observation {
-            now,
-            lifecycle,
-            dsns: roster
-                .as_ref()
-                .map(|r| member_dsns(node, r))
-                .unwrap_or_default(),
-            catalogs: node.cluster.catalogs(&catalogs, &self.catalog),
-            observed: Observed {
-                postgres,
-                links: node.for_health.health.links.lock().clone(),
-                probed: sickness::observe_peers(&node.for_failover),
-                wal_disk: wal_disk(node),
-                peers: node.cluster.reach(now.mono),
-                exports: join::list_exports(node),
-                clock: clock::current_view(&node.for_clock),
-                stuck: apply_failures(node, roster.as_ref()),
-                settled: *node.for_rows.rows.settled(),
-            },
-            roster,
         }
     }
 
@@ -546,90 +458,4 @@ fn enabled_subscriptions(actions: &[Action]) -> Vec<&str> {
 fn next_version(node: &AgentState, floor: u64) -> Result<u64, DurableError> {
     node.identity.raise_record_version(floor)?;
     node.identity.next_record_version()
-}
-
-/// Why the changes of members can't be applied here.
-fn apply_failures(node: &DaemonContext, roster: Option<&Roster>) -> BTreeMap<NodeId, ApplyFailure> {
-    let names = |other: NodeId| roster.map_or_else(|| other.short(), |r| r.name_of(other));
-    let mut failures = node
-        .for_conflicts
-        .conflicts
-        .stuck()
-        .failures(node.settings.node.name.as_str(), &names);
-    for one in node.for_conflicts.conflicts.undecided().iter() {
-        failures.insert(one.provider, one.failure(&names(one.provider)));
-    }
-    failures.extend(order::divergence_failure(&node.for_schema));
-    failures
-}
-
-fn own_catalog(facts: &PostgresFacts) -> Catalog {
-    let tables = facts.tables.iter().filter(|table| table.replicable);
-    Catalog {
-        digest: facts.catalog,
-        tables: Arc::new(
-            tables
-                .map(|t| (t.name.clone(), (t.structure, t.primary_key)))
-                .collect(),
-        ),
-    }
-}
-
-/// The other members that count for tables: those that are ready, and those about to be.
-fn ready_digests(roster: &Roster, me: NodeId) -> BTreeMap<NodeId, u64> {
-    let counts = |record: &&NodeRecord| {
-        record.node != me
-            && match record.state {
-                NodeState::Left | NodeState::Enrolling => false,
-                NodeState::Joining => {
-                    record.phase != Some(JoinPhase::Leasing)
-                        && record.phase != Some(JoinPhase::Copying)
-                }
-                NodeState::Booting
-                | NodeState::Configuring
-                | NodeState::Discovering
-                | NodeState::Forming
-                | NodeState::WaitingForClock
-                | NodeState::Ready
-                | NodeState::Resyncing
-                | NodeState::Leaving
-                | NodeState::Quarantined => true,
-            }
-    };
-    roster
-        .records
-        .values()
-        .filter(counts)
-        .map(|r| (r.node, r.catalog))
-        .collect()
-}
-
-/// How each member's server is reached from here, by its newest record; and the local one.
-fn member_dsns(node: &AgentState, roster: &Roster) -> Dsns {
-    let others = roster
-        .records
-        .values()
-        .filter(|record| record.node != node.id());
-    let remote = others.filter_map(|record| {
-        let dsn = member_dsn(node, record.node, record.endpoints.postgres);
-        dsn.inspect_err(|error| warn!("{} can't be subscribed to: {error}", record.name))
-            .ok()
-            .map(|dsn| (record.node, dsn))
-    });
-    let mut dsns: Dsns = remote.collect();
-    match node.postgres.replication.local_conninfo() {
-        Ok(own) => {
-            dsns.insert(node.id(), own);
-        }
-        Err(error) => warn!("the local server can't be identified: {error}"),
-    }
-    dsns
-}
-
-/// This call may block briefly, but an observation waits for the server's disk anyway.
-fn wal_disk(node: &AgentState) -> Fact<DiskFacts> {
-    match postgres::wal_disk(&node.settings.postgres.data_dir) {
-        Ok(disk) => Fact::Known(disk),
-        Err(error) => Fact::Unknown(format!("{:#}", anyhow::Error::from(error))),
-    }
 }

@@ -3,5 +3,6 @@
 pub mod act;
 mod blocked;
 pub mod main_loop;
+mod observation;
 pub mod status;
 pub mod upgrade;
