@@ -134,7 +134,7 @@ lint: agent
 	cargo clippy --workspace --all-targets --features pgaa-fuzz/targets -- -D warnings
 	RUSTDOCFLAGS="-D rustdoc::broken-intra-doc-links" cargo doc --workspace --lib --features pgaa-fuzz/targets --no-deps --document-private-items
 	agent/module/build --check
-	cargo test --workspace --test integration -- --exact sql::checked::plpgsql_check_finds_no_error
+	cargo test --workspace --test integration -- --exact sql::checked::plpgsql_check_finds_no_error | tee /dev/stderr | grep -c 'ok. 1 passed' >/dev/null
 
 nextest:
 	@command -v cargo-nextest >/dev/null || \

@@ -27,6 +27,8 @@ KEPT_VARIABLES = (
 
 
 def start(frozen: Frozen, tests: list[Test]) -> int:
+    if not tests:
+        sys.exit("No test is selected.")
     if unknown := set(tests) - set(frozen.tests()):
         sys.exit(f"These tests don't exist: {sorted(test.name for test in unknown)}")
     variables = {name: os.environ[name] for name in KEPT_VARIABLES if name in os.environ}

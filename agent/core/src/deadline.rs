@@ -208,6 +208,13 @@ mod tests {
             reported.push(deadlines.findings(Mono(0)).len());
         }
         assert_eq!(reported, [0, 0, 1, 1]);
+        let finding = &deadlines.findings(Mono(0))[0];
+        assert_eq!(finding.code, "deadline_expired");
+        assert!(
+            finding
+                .text
+                .contains("4 times in a row; the next attempt gets 80 s")
+        );
         let limits = [1_000, 200_000, 200_000].map(|at| {
             deadlines.note_success("scan", (FIRST, Duration::ZERO), Mono(at));
             deadlines.patience("scan").limit(FIRST).as_secs()

@@ -14,7 +14,6 @@ use pgaa_network::control::{Act, ActOutcome, CaText};
 use std::fs::File;
 use std::io::{self, BufRead, IsTerminal, Read, Write};
 use std::path::Path;
-use std::time::Duration;
 use zeroize::Zeroizing;
 
 /// Sends a command to the agent, and prints its outcome.

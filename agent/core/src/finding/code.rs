@@ -34,7 +34,6 @@ pub enum FindingCode {
     ClusterSplit,
     CommitsUnsent,
     ConfigRefused,
-    ConflictLogGap,
     ConflictLogOff,
     ConflictUndecided,
     ConnectionsRefused,

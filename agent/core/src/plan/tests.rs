@@ -1,6 +1,7 @@
 //! Golden texts: given this, the plan is that.
 
 mod clock;
+mod findings;
 mod fixture;
 mod guard;
 mod history;

@@ -62,6 +62,11 @@ mod tests {
             [200, 1700, 2100].map(|it| at_age(it).map(|it| it.severity)),
             expected
         );
+        assert_eq!(
+            certificate_finding(Wall(0), Wall(0)).unwrap().code,
+            "certificate_expires"
+        );
+        assert_eq!(at_age(2100).unwrap().code, "wraparound_near");
         assert!(at_age(2100).unwrap().text.contains("after 44 million"));
     }
 }

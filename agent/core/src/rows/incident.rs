@@ -102,3 +102,26 @@ impl IncidentCounts {
             .collect()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_split_row_needs_attention_and_an_undone_update_is_a_notice() {
+        let findings = IncidentCounts {
+            split: 2,
+            undone: 3,
+            ..IncidentCounts::default()
+        }
+        .findings();
+        let found = findings
+            .iter()
+            .map(|it| (&*it.code, it.severity, it.text.chars().last()));
+        let expected = [
+            ("rows_split", Health::Degraded, Some('2')),
+            ("updates_undone", Health::Ok, Some('3')),
+        ];
+        assert_eq!(found.collect::<Vec<_>>(), expected);
+    }
+}

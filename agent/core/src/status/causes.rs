@@ -43,10 +43,9 @@ const VITAL: [&str; 6] = [
 ];
 
 /// Findings that a node reports about itself during its outage.
-const OF_ITSELF: [Code; 8] = [
+const OF_ITSELF: [Code; 7] = [
     Code::ActionFailed,
     Code::BackupUnable,
-    Code::ConflictLogGap,
     Code::ConflictLogOff,
     Code::InsertsOnly,
     Code::JobFailing,

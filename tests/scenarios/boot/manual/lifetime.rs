@@ -66,7 +66,9 @@ struct Lifetime<'a> {
 fn one_writer_survives_all_procedures_in_any_order() -> Result<()> {
     let seeds = std::env::var("JUDGE_SEEDS").unwrap_or("0..1".to_owned());
     let (first, end) = seeds.split_once("..").context("JUDGE_SEEDS is like 0..5")?;
-    (first.parse()?..end.parse()?).try_for_each(|seed: u64| {
+    let mut seeds = first.parse::<u64>()?..end.parse()?;
+    ensure!(!seeds.is_empty(), "JUDGE_SEEDS selects no seed");
+    seeds.try_for_each(|seed| {
         let mut random = StdRng::seed_from_u64(seed);
         let mut procedures = [
             &PROCEDURES[..],

@@ -1,6 +1,7 @@
 //! What is lost with all machines is what the settings and `backup list` say.
 
 use super::{BACKUP_MAX, covered, owner, posix, report, shared};
+use crate::findings::{await_finding, await_no_finding};
 use crate::restore::backups::sql_at;
 use crate::{ASSEMBLY_MAX, RECOVERY_MAX, seconds};
 use anyhow::{Context, Result, ensure};
@@ -12,6 +13,8 @@ use pgaa_harness::command::{output, run, server_directory};
 use pgaa_harness::node::Node;
 use pgaa_harness::scenario::play_unstarted;
 use pgaa_harness::server::SERVER_MAJOR;
+use std::fs::{self, DirBuilder};
+use std::os::unix::fs::DirBuilderExt;
 
 /// Boots all nodes with the table `note`. The first owns the backups, and the first `configured` have the settings.
 pub(super) fn start(cluster: &Cluster, configured: usize, more: &str) -> Result<()> {
@@ -182,6 +185,22 @@ fn an_owner_that_is_behind_promises_less_and_loses_the_backups() -> Result<()> {
         );
         ensure!(restored_notes(c, &[])?.0 == "1");
         Ok(())
+    })
+}
+
+#[test]
+fn a_failed_backup_is_reported_until_one_succeeds() -> Result<()> {
+    play_unstarted(1, |cluster| {
+        let [a] = cluster.each()?;
+        start(cluster, 1, "")?;
+        // It belongs to root, so pgBackRest can't list it.
+        let unreadable = a.data_directory().join("unreadable");
+        DirBuilder::new().mode(0o700).create(&unreadable)?;
+        a.ask(&["backup", "run", "full"])?;
+        await_finding(cluster, &[a], "backup_failed", "the last backup failed")?;
+        fs::remove_dir(unreadable)?;
+        a.order(&["backup", "run", "full"])?;
+        await_no_finding(cluster, &[a], "backup_failed")
     })
 }
 

@@ -174,6 +174,14 @@ fn first_backup<'a>(cluster: &Cluster, nodes: &[&'a Node]) -> Result<&'a Node> {
 fn taken_over<'a>(cluster: &Cluster, first: &Node, others: &[&'a Node]) -> Result<&'a Node> {
     first.kill9_agent()?;
     first.kill9_postmaster()?;
+    let reported = cluster.eventually(seconds(35), "the owner is missed", |_| {
+        says(
+            others[0],
+            Health::Degraded,
+            "backup_owner_gone",
+            &[first.name(), "takes over after 40 s"],
+        )
+    })?;
     let took = cluster.eventually(seconds(120), "another node owns the backups", |_| {
         let names = others.iter().map(|node| {
             let owners = report(node)?.owners;
@@ -187,7 +195,7 @@ fn taken_over<'a>(cluster: &Cluster, first: &Node, others: &[&'a Node]) -> Resul
         Ok(())
     })?;
     ensure!(
-        took > seconds(38),
+        reported + took > seconds(38),
         "the hand-over's time was not waited for"
     );
     let name = report(others[0])?.owners[0].name.clone();

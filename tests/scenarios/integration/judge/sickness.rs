@@ -46,12 +46,11 @@ scenarios! {
     commits_go_on_beside_a_busy_node: Busy,
 }
 
+/// Each seed runs the fault: on the home, on another node, and on the home again. A busy home runs a long write the first time, and
+/// has to hand over the second time.
 fn run_seeds_of(fault: Fault) -> Result<()> {
-    let kinds = Fault::ALL.len();
-    let mut seeds =
-        super::seeds(0..kinds as u64)?.filter(|it| Fault::ALL[*it as usize % kinds] == fault);
-    seeds.try_for_each(|seed| {
-        let round = seed as usize / kinds % 3;
+    super::seeds(if fault == Fault::Busy { 0..3 } else { 0..1 })?.try_for_each(|seed| {
+        let round = seed % 3;
         let (is_home, has_long_write) = (round != 1, round == 0 && fault == Fault::Busy);
         let outcome = play_unstarted(3, |cluster| run(cluster, fault, is_home, has_long_write));
         println!(

@@ -1,6 +1,7 @@
 //! Applications don't notice the server module, and a node works without it.
 
 use super::await_rows;
+use crate::findings::{await_finding, await_no_finding};
 use crate::{ASSEMBLY_MAX, RECOVERY_MAX, seconds};
 use anyhow::{Result, ensure};
 use pgaa_harness::command::run;
@@ -79,6 +80,12 @@ fn a_node_that_loses_the_module_replicates_rows_and_says_so() -> Result<()> {
         ensure!(b.application_sql("select").is_err());
         b.order(&["node", "allow-without-module"])?;
         cluster.await_assembly(RECOVERY_MAX)?;
+        await_finding(
+            cluster,
+            &[b],
+            "conflict_log_off",
+            "conflicts are not recorded",
+        )?;
         b.refuses("alter table t add w int", "server module")?;
         a.application_sql("delete from t where id = 1")?;
         b.application_sql("update t set v = 3 where id = 2")?;
@@ -95,6 +102,8 @@ fn a_node_that_loses_the_module_replicates_rows_and_says_so() -> Result<()> {
                 .try_for_each(|it| it.tells("table_diverged", "public.own"))
         };
         cluster.eventually(RECOVERY_MAX, "both report the table", reports)?;
+        await_no_finding(cluster, &all, "conflict_log_off")?;
+        ensure!(b.order(&["events", "--json"])?.contains("conflict_log_gap"));
         await_rows(cluster, &[a], &[("own", "(1)")])
     })
 }

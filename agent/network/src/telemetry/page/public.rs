@@ -42,7 +42,6 @@ fn generic_summary(code: FindingCode) -> Option<&'static str> {
         Code::BackupProblem => "the owner of the backups has a problem",
         Code::BackupUnable => "this node can't keep the backups",
         Code::BackupUnproven => "the verification of a backup has failed",
-        Code::ConflictLogGap => "conflicts were not read, so rows may differ",
         Code::EdgeWaiting => "changes wait for those of another node",
         Code::ConflictUndecided => "an edge has stopped until you decide a conflict",
         Code::HbaError => "PostgreSQL can't read a line of its access rules or settings",
