@@ -77,6 +77,9 @@ fn status_follows_faults_of_the_server() -> Result<()> {
         let all @ [a, b] = cluster.each()?;
         cluster.provision(&all)?;
         all.iter().try_for_each(|it| it.start_postgres())?;
+        cluster.eventually(seconds(30), "the server has started", |_| {
+            a.sql_in("postgres", "select").map(drop)
+        })?;
         a.sql_in(
             "postgres",
             "select pg_create_physical_replication_slot('other_' || n)

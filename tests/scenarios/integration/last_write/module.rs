@@ -103,7 +103,10 @@ fn a_node_that_loses_the_module_replicates_rows_and_says_so() -> Result<()> {
         };
         cluster.eventually(RECOVERY_MAX, "both report the table", reports)?;
         await_no_finding(cluster, &all, "conflict_log_off")?;
-        ensure!(b.order(&["events", "--json"])?.contains("conflict_log_gap"));
+        ensure!(
+            b.order(&["events", "--output=json"])?
+                .contains("conflict_log_gap")
+        );
         await_rows(cluster, &[a], &[("own", "(1)")])
     })
 }
