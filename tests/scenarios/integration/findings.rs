@@ -96,14 +96,19 @@ fn status_follows_faults_of_the_server() -> Result<()> {
         cluster.await_assembly(RECOVERY_MAX)?;
         await_no_finding(cluster, &all, "action_failed")?;
 
-        let (settings, aside) = (
-            b.data_directory().join("postgresql.conf"),
-            b.file("postgresql.conf.aside"),
-        );
+        let original = fs::read_to_string(b.config_file())?;
+        let restart_with = |settings: &str| {
+            b.stop_agent()?;
+            fs::write(
+                b.config_file(),
+                original.replace("[postgres]\n", &format!("[postgres]\n{settings}\n")),
+            )?;
+            b.start_agent()
+        };
         b.stop_postgres()?;
-        fs::rename(&settings, &aside)?;
+        restart_with(&format!("config_dir = {:?}", b.file("missing/main")))?;
         await_finding(cluster, &[b], "data_unusable", "without its configuration")?;
-        fs::rename(&aside, &settings)?;
+        restart_with("")?;
         b.start_postgres()?;
         await_no_finding(cluster, &all, "data_unusable")
     })

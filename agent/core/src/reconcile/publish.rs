@@ -109,12 +109,23 @@ fn make_record(
             .or(previous.map(last))
             .unwrap_or_default()
     };
-    let versions = postgres.map(|p| Versions {
-        agent: publisher.agent_version.clone(),
-        postgres: p.version_num,
-        pglogical: p.pglogical.clone().unwrap_or_default(),
-        schema: publisher.schema,
-    });
+    let agent = publisher.agent_version.clone();
+    let versions = match postgres {
+        Some(facts) => Versions {
+            agent,
+            postgres: facts.version_num,
+            pglogical: facts.pglogical.clone().unwrap_or_default(),
+            schema: publisher.schema,
+        },
+        // Peers refuse an outdated agent, so this one must not repeat the version of its predecessor.
+        None => Versions {
+            agent,
+            ..previous
+                .filter(|_| !is_announced)
+                .map(|r| r.versions.clone())
+                .unwrap_or_default()
+        },
+    };
     Some(NodeRecord {
         node: publisher.node,
         version,
@@ -126,16 +137,7 @@ fn make_record(
         endpoints: seen.endpoints.or(previous.map(|r| r.endpoints))?,
         epoch,
         system_identifier: facts(&|p| p.system_identifier, |r| r.system_identifier),
-        versions: versions
-            .or_else(|| {
-                previous
-                    .filter(|_| !is_announced)
-                    .map(|r| r.versions.clone())
-            })
-            .unwrap_or_else(|| Versions {
-                agent: publisher.agent_version.clone(),
-                ..Versions::default()
-            }),
+        versions,
         state,
         phase,
         gate_open: postgres

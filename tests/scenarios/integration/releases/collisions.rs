@@ -1,6 +1,6 @@
 //! An upgrade from 0.2.0, which has no flow control, after all nodes have written rows that collide.
 
-use super::{await_modules, set_up, start_upgraded, stop_all};
+use super::{await_modules, set_up, start_upgraded};
 use crate::ASSEMBLY_MAX;
 use crate::writes::await_checked;
 use anyhow::{Result, ensure};
@@ -52,7 +52,8 @@ fn collisions_from_before_the_stop_are_settled_after_the_upgrade() -> Result<()>
         }
         await_answer(cluster, &all, "select n > 40 from tally", "t")?;
         load.stop()?;
-        stop_all(&all)?;
+        // That release's servers don't shut down while their peers are cut off.
+        all.iter().try_for_each(|it| it.kill9_all())?;
         cluster.net.heal()?;
         start_upgraded(cluster, &all)?;
         await_modules(cluster, &all)?;
