@@ -16,6 +16,7 @@ mod gossip;
 mod home;
 mod home_lease;
 mod join;
+mod locks;
 mod membership;
 mod mesh;
 mod relay;

@@ -1,0 +1,163 @@
+//! The protocol of row locks that hold across nodes: see `docs/design/row-locks.md`.
+//!
+//! The server module runs one [`Locks`] on each node, and the simulation runs the same code in virtual time. So this crate
+//! must not know PostgreSQL, sockets or the clock: it reaches them through [`Server`].
+
+mod deadlock;
+mod links;
+mod message;
+mod queues;
+mod requests;
+mod reservations;
+mod server;
+mod terms;
+
+pub use links::{PeerState, SILENCE_MAX_MS};
+pub use message::{Heartbeat, Message, Wait};
+pub use requests::{Granters, Reply, Request, RequestState};
+pub use server::Server;
+pub use terms::*;
+
+use std::collections::{BTreeMap, VecDeque};
+
+/// How often waits are checked. Nothing announces the end of a local transaction, or the progress of a stream.
+const POLL_MS: Millis = 1;
+
+/// One node's part of the protocol.
+///
+/// The caller MUST call [`Locks::set_time`] before it reports events, and [`Locks::advance`] afterwards.
+pub struct Locks<S> {
+    /// The node's server.
+    pub server: S,
+    me: Node,
+    now: Millis,
+    last_id: Id,
+    links: BTreeMap<Node, links::Link>,
+    queues: queues::Queues,
+    requests: requests::Requests,
+    reservations: reservations::Reservations,
+    /// The messages from this node to itself.
+    loopback: VecDeque<Message>,
+    /// When the next heartbeats are due.
+    heartbeat_at: Millis,
+}
+
+impl<S: Server> Locks<S> {
+    /// A node that has just started. It admits no writer until it has caught up with each of these peers, or found it absent.
+    pub fn new(server: S, me: Node, peers: &[Node], now: Millis) -> Locks<S> {
+        let link = |peer: &Node| (*peer, links::Link::returning(now));
+        Locks {
+            server,
+            me,
+            now,
+            last_id: 0,
+            links: peers.iter().map(link).collect(),
+            queues: queues::Queues::default(),
+            requests: requests::Requests::default(),
+            reservations: reservations::Reservations::default(),
+            loopback: VecDeque::new(),
+            heartbeat_at: now,
+        }
+    }
+
+    /// Takes a message of a peer. The messages of one connection MUST arrive in order, and before those of the next.
+    pub fn receive(&mut self, from: Node, message: Message) {
+        if from != self.me && !self.note_heard(from) {
+            return;
+        }
+        match message {
+            Message::Heartbeat(heartbeat) => self.take_heartbeat(from, heartbeat),
+            Message::Sync {
+                position,
+                is_skipping,
+                reservations,
+            } => {
+                self.release_all_grants(from, position);
+                self.replace_reservations(from, position, reservations);
+                self.take_sync(from, position, is_skipping);
+                self.restart_requests();
+            }
+            Message::Ask(ask) => self.enqueue(from, ask),
+            Message::Granted {
+                id,
+                positions,
+                also,
+            } => self.take_grant(id, &positions, &also),
+            Message::Busy { id } => self.take_refusal(id),
+            Message::Release { id, position } => self.release_grant(from, id, position),
+            Message::Reserve { id, scope } => self.take_reservation(from, id, scope),
+            Message::Reserved { id, positions } => self.take_consent(from, id, &positions),
+            Message::Withdraw { id, position } => self.take_withdrawal(from, id, position),
+        }
+    }
+
+    /// Does all that has become possible. Returns the time after which it MUST be called again.
+    pub fn advance(&mut self) -> Millis {
+        self.advance_links();
+        loop {
+            while let Some(message) = self.loopback.pop_front() {
+                self.receive(self.me, message);
+            }
+            self.advance_reservations();
+            self.advance_queues();
+            self.advance_requests();
+            if self.loopback.is_empty() {
+                break;
+            }
+        }
+        if self.now >= self.heartbeat_at {
+            self.break_deadlocks();
+            self.send_heartbeats();
+        }
+        let until_heartbeat = self.heartbeat_at.saturating_sub(self.now);
+        // The longer the youngest wait has lasted, the less a delay adds to it.
+        let youngest = [
+            self.queues.changed_at(),
+            self.requests.changed_at(),
+            self.reservations.changed_at(),
+        ];
+        let poll = |since: Millis| POLL_MS + self.now.saturating_sub(since) / 32;
+        youngest
+            .into_iter()
+            .flatten()
+            .map(poll)
+            .fold(until_heartbeat, Millis::min)
+    }
+
+    /// Does this node hold, await and grant nothing?
+    #[must_use]
+    pub fn is_idle(&self) -> bool {
+        self.queues.is_empty() && self.requests.is_empty() && self.reservations.is_empty()
+    }
+
+    /// This node.
+    #[must_use]
+    pub fn node(&self) -> Node {
+        self.me
+    }
+
+    fn next_id(&mut self) -> Id {
+        self.last_id += 1;
+        self.last_id
+    }
+
+    /// A message to a peer without a connection is lost. The next `Sync` makes up for it.
+    fn send(&mut self, to: Node, message: Message) {
+        if to == self.me {
+            self.loopback.push_back(message);
+        } else if self.links.get(&to).is_some_and(|link| link.is_connected) {
+            self.server.send(to, &message);
+        }
+    }
+
+    /// Is a node's commit visible here? Nobody waits for an absent node.
+    fn has_applied(&self, node: Node, position: Position) -> bool {
+        !self.is_present(node) || self.server.visible(node) >= position
+    }
+
+    fn has_applied_all(&self, positions: &Positions) -> bool {
+        positions
+            .iter()
+            .all(|(node, position)| self.has_applied(*node, *position))
+    }
+}

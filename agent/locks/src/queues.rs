@@ -1,0 +1,290 @@
+//! The granter's side: a queue of requests for each row.
+//!
+//! Only requests of different nodes conflict here. Those of one node meet in its own server.
+
+use crate::message::Ask;
+use crate::{
+    Id, Locks, Message, Millis, Mode, Node, Position, Positions, Process, Rows, STREAMS, Server,
+    Session, Table, Wait, merge_positions,
+};
+use std::collections::{BTreeMap, BTreeSet};
+
+#[derive(Clone, PartialEq, Eq)]
+enum EntryState {
+    /// With the processes that blocked it at the last check.
+    Queued(Vec<Process>),
+    Granted,
+    /// Its transaction has ended. It lasts until that commit is visible.
+    Released(Position),
+}
+
+struct Entry {
+    id: Id,
+    owner: Process,
+    mode: Mode,
+    waits: bool,
+    state: EntryState,
+}
+
+#[derive(Default)]
+pub(crate) struct Queues {
+    by_row: BTreeMap<Rows, Vec<Entry>>,
+    /// The row of each entry that isn't released.
+    rows: BTreeMap<(Node, Id), Rows>,
+    /// The rows with an entry that is queued or released.
+    unsettled: BTreeSet<Rows>,
+    changed_at: Millis,
+    /// For each table, the last commits of the peers that have held its rows.
+    history: BTreeMap<Table, Positions>,
+    /// The same for any table, from each peer's last `Sync`.
+    floor: Positions,
+}
+
+impl Queues {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.by_row.is_empty()
+    }
+
+    /// When a wait last began; `None` if nothing waits.
+    pub(crate) fn changed_at(&self) -> Option<Millis> {
+        (!self.unsettled.is_empty()).then_some(self.changed_at)
+    }
+
+    pub(crate) fn note_commit(&mut self, table: &Table, node: Node, position: Position) {
+        merge_positions(
+            self.history.entry(table.clone()).or_default(),
+            &[(node, position)].into(),
+        );
+    }
+
+    /// The tables in which a peer has entries.
+    pub(crate) fn tables_of(&self, peer: Node) -> impl Iterator<Item = Table> {
+        let rows = self
+            .by_row
+            .iter()
+            .filter(move |(_, queue)| queue.iter().any(|it| it.owner.node == peer));
+        rows.map(|(row, _)| row.table.clone())
+    }
+
+    /// Who waits for whom.
+    pub(crate) fn waits(&self) -> Vec<Wait> {
+        let entries = self
+            .unsettled
+            .iter()
+            .filter_map(|row| self.by_row.get(row))
+            .flatten();
+        let waits_of = |entry: &Entry| {
+            entry
+                .blockers()
+                .iter()
+                .map(|it| Wait {
+                    waiter: entry.owner,
+                    blocker: *it,
+                })
+                .collect::<Vec<_>>()
+        };
+        entries.flat_map(waits_of).collect()
+    }
+}
+
+impl Entry {
+    fn blockers(&self) -> &[Process] {
+        match &self.state {
+            EntryState::Queued(blockers) => blockers,
+            EntryState::Granted | EntryState::Released(_) => &[],
+        }
+    }
+}
+
+/// The entries that the one at `index` waits for. As in PostgreSQL, it passes those that wait for its own session, and a
+/// shared lock of a row passes all that wait.
+fn blocking_entries(row: &Rows, queue: &[Entry], index: usize, me: Node) -> Vec<Process> {
+    let entry = &queue[index];
+    let is_holder = queue.iter().any(|other| {
+        other.blockers().contains(&entry.owner) && other.owner.node != entry.owner.node
+    });
+    let passes = is_holder || entry.mode <= Mode::Share && !row.key.is_empty();
+    let blocker = |(place, other): (usize, &Entry)| match other.state {
+        _ if other.owner.node == entry.owner.node || !other.mode.conflicts_with(entry.mode) => None,
+        EntryState::Queued(_) => (place < index && !passes).then_some(other.owner),
+        EntryState::Granted => Some(other.owner),
+        EntryState::Released(_) => Some(Process {
+            node: me,
+            session: STREAMS,
+        }),
+    };
+    queue.iter().enumerate().filter_map(blocker).collect()
+}
+
+impl<S: Server> Locks<S> {
+    pub(crate) fn enqueue(
+        &mut self,
+        from: Node,
+        Ask {
+            id,
+            session,
+            row,
+            mode,
+            waits,
+        }: Ask,
+    ) {
+        if from != self.me {
+            self.server.watch(&row);
+            self.yield_reservations(&row);
+        }
+        let owner = Process {
+            node: from,
+            session,
+        };
+        let entry = Entry {
+            id,
+            owner,
+            mode,
+            waits,
+            state: EntryState::Queued(Vec::new()),
+        };
+        self.queues
+            .by_row
+            .entry(row.clone())
+            .or_default()
+            .push(entry);
+        self.queues.rows.insert((from, id), row.clone());
+        self.queues.unsettled.insert(row);
+        self.queues.changed_at = self.now;
+    }
+
+    pub(crate) fn release_grant(&mut self, from: Node, id: Id, position: Position) {
+        let Some(row) = self.queues.rows.remove(&(from, id)) else {
+            return;
+        };
+        let position = row.awaited_position(position);
+        for entry in self.queues.by_row.get_mut(&row).into_iter().flatten() {
+            match entry.state {
+                _ if (entry.owner.node, entry.id) != (from, id) => {}
+                EntryState::Queued(_) => entry.state = EntryState::Released(0),
+                EntryState::Granted => entry.state = EntryState::Released(position),
+                EntryState::Released(_) => {}
+            }
+        }
+        self.queues.unsettled.insert(row);
+        self.queues.changed_at = self.now;
+    }
+
+    /// Ends all entries of a peer at this position. That also replaces earlier ones, which its crash may have taken back.
+    pub(crate) fn release_all_grants(&mut self, peer: Node, position: Position) {
+        self.queues.floor.insert(peer, position);
+        self.queues.rows.retain(|(node, _), _| *node != peer);
+        for (row, queue) in &mut self.queues.by_row {
+            for entry in queue.iter_mut().filter(|entry| entry.owner.node == peer) {
+                entry.state = EntryState::Released(row.awaited_position(position));
+                self.queues.unsettled.insert(row.clone());
+            }
+        }
+        self.queues.changed_at = self.now;
+    }
+
+    /// The peer asks again on its next connection.
+    pub(crate) fn drop_queued(&mut self, peer: Node) {
+        let entries = self.queues.by_row.values().flatten();
+        let queued =
+            entries.filter(|it| it.owner.node == peer && matches!(it.state, EntryState::Queued(_)));
+        for id in queued.map(|it| it.id).collect::<Vec<_>>() {
+            self.release_grant(peer, id, 0);
+        }
+    }
+
+    /// What the next holder of any row of this table must have applied.
+    pub(crate) fn earlier_commits(&mut self, table: &Table) -> Positions {
+        let mut positions = self.queues.history.get(table).cloned().unwrap_or_default();
+        merge_positions(&mut positions, &self.queues.floor);
+        positions.insert(self.me, self.server.last_commit(table));
+        positions
+    }
+
+    pub(crate) fn advance_queues(&mut self) {
+        for row in std::mem::take(&mut self.queues.unsettled) {
+            let mut queue = self.queues.by_row.remove(&row).unwrap_or_default();
+            queue.retain(|entry| !self.has_ended(&row, entry));
+            let indexes = if self.may_grant() {
+                0..queue.len()
+            } else {
+                0..0
+            };
+            indexes.for_each(|index| self.check_entry(&row, &mut queue, index));
+            if queue.iter().any(|entry| entry.state != EntryState::Granted) {
+                self.queues.unsettled.insert(row.clone());
+            }
+            if !queue.is_empty() {
+                self.queues.by_row.insert(row, queue);
+            }
+        }
+    }
+
+    fn has_ended(&mut self, row: &Rows, entry: &Entry) -> bool {
+        let (EntryState::Released(position), node) = (&entry.state, entry.owner.node) else {
+            return false;
+        };
+        if node == self.me {
+            return true;
+        }
+        let has_ended = self.has_applied(node, *position);
+        if has_ended {
+            self.queues
+                .note_commit(&row.table, node, (*position).min(self.server.visible(node)));
+            self.server.unwatch(row);
+        }
+        has_ended
+    }
+
+    /// Grants a queued entry, refuses it, or notes what it waits for.
+    fn check_entry(&mut self, row: &Rows, queue: &mut [Entry], index: usize) {
+        let Entry {
+            id,
+            owner,
+            mode,
+            waits,
+            state: EntryState::Queued(_),
+        } = queue[index]
+        else {
+            return;
+        };
+        let (me, mut blockers) = (self.me, blocking_entries(row, queue, index, self.me));
+        if owner.node != me {
+            let local = |session: Session| Process { node: me, session };
+            blockers.extend(self.server.holders(row, mode).into_iter().map(local));
+        }
+        queue[index].state = if blockers.is_empty() {
+            self.grant(row, owner.node, id);
+            EntryState::Granted
+        } else if !waits && blockers.iter().any(|it| it.session != STREAMS) {
+            self.queues.rows.remove(&(owner.node, id));
+            self.send(owner.node, Message::Busy { id });
+            EntryState::Released(0)
+        } else {
+            EntryState::Queued(blockers)
+        };
+    }
+
+    fn grant(&mut self, row: &Rows, to: Node, id: Id) {
+        let (mut positions, mut also) = (Positions::new(), Vec::new());
+        if to != self.me {
+            positions = self.earlier_commits(&row.table);
+            // The asker may reach a node whose grants this one has dropped.
+            let is_doubted = self.reservations.is_doubted(&row.table);
+            also.extend(
+                self.peers()
+                    .into_iter()
+                    .filter(|peer| is_doubted || !self.is_present(*peer)),
+            );
+            also.extend(self.reservations.holders_of(row));
+        }
+        self.send(
+            to,
+            Message::Granted {
+                id,
+                positions,
+                also,
+            },
+        );
+    }
+}

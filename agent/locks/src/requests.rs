@@ -1,0 +1,329 @@
+//! The asker's side: collects the grants for a session's request, and waits for the commits of the row's earlier holders.
+//!
+//! It asks one granter after the other, in the order of their numbers. So two requests for one row can't block each other.
+
+use crate::message::Ask;
+use crate::{
+    Id, Locks, Message, Millis, Mode, Node, Position, Positions, Rows, Server, Session,
+    merge_positions,
+};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A session's request for a row's lock.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Request {
+    /// Rises with each request of the session.
+    pub number: u64,
+    /// The row.
+    pub row: Rows,
+    /// The lock's mode.
+    pub mode: Mode,
+    /// The node that wrote the row's newest version, or this one if its reservation covers the row. `None` if it is unknown.
+    pub author: Option<Node>,
+    /// Does it wait for another transaction?
+    pub waits: bool,
+    /// When the transaction began. Of those in a deadlock, the youngest fails.
+    pub began_at: i64,
+    /// The session's `deadlock_timeout`.
+    pub deadlock_ms: Millis,
+}
+
+/// The answer to a [`Request`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Reply {
+    /// The session MUST read the row's newest version again. Unless the grant covers that, it releases the grant and repeats.
+    Granted(Granters),
+    /// The row is locked, and the request doesn't wait.
+    Busy,
+    /// The session is the victim of a deadlock.
+    Deadlock,
+}
+
+/// The nodes that have granted a lock.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Granters {
+    /// All that aren't absent.
+    All,
+    /// These.
+    Only(BTreeSet<Node>),
+}
+
+impl Granters {
+    /// May the session lock a version of this author?
+    #[must_use]
+    pub fn cover(&self, author: Option<Node>) -> bool {
+        match self {
+            Granters::All => true,
+            Granters::Only(nodes) => author.is_some_and(|author| nodes.contains(&author)),
+        }
+    }
+}
+
+/// What a request waits for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RequestState {
+    /// This node is catching up after a start or a pause.
+    Closed,
+    /// This granter has not answered.
+    Asking(Node),
+    /// The commits of the row's earlier holders aren't visible yet.
+    Applying,
+}
+
+pub(crate) struct Pending {
+    pub(crate) request: Request,
+    pub(crate) state: RequestState,
+    pub(crate) since: Millis,
+    /// Since when it has been seen in a deadlock.
+    pub(crate) deadlocked_since: Option<Millis>,
+    /// Each attempt has another.
+    id: Id,
+    granters: BTreeSet<Node>,
+    is_of_all: bool,
+    /// The granters that others have named.
+    also: BTreeSet<Node>,
+    /// Those that have got its `Ask`.
+    asked: Vec<Node>,
+    positions: Positions,
+}
+
+#[derive(Default)]
+pub(crate) struct Requests {
+    pub(crate) pending: BTreeMap<Session, Pending>,
+    /// The ID and the granters of each granted request, by its session and number.
+    held: BTreeMap<(Session, u64), (Id, Vec<Node>)>,
+    changed_at: Millis,
+}
+
+impl Requests {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.pending.is_empty() && self.held.is_empty()
+    }
+
+    /// When a wait for the streams last began; `None` if nothing waits for them.
+    pub(crate) fn changed_at(&self) -> Option<Millis> {
+        let polls = |it: &Pending| !matches!(it.state, RequestState::Asking(_));
+        self.pending.values().any(polls).then_some(self.changed_at)
+    }
+
+    fn session_of(&self, id: Id) -> Option<Session> {
+        self.pending
+            .iter()
+            .find(|(_, it)| it.id == id)
+            .map(|(session, _)| *session)
+    }
+}
+
+impl<S: Server> Locks<S> {
+    /// Takes a session's request. A session has one pending request at most.
+    pub fn request(&mut self, session: Session, request: Request) {
+        self.release(session, request.number, 0);
+        if request.author != Some(self.me) && !request.row.key.is_empty() {
+            self.count_request(&request.row);
+        }
+        let pending = Pending {
+            request,
+            state: RequestState::Closed,
+            since: self.now,
+            deadlocked_since: None,
+            id: 0,
+            granters: BTreeSet::new(),
+            is_of_all: false,
+            also: BTreeSet::new(),
+            asked: Vec::new(),
+            positions: Positions::new(),
+        };
+        self.requests.pending.insert(session, pending);
+        self.requests.changed_at = self.now;
+    }
+
+    /// Cancels a session's pending request, and releases its grants from this number on. `position` is behind the commit, or 0
+    /// after a rollback.
+    pub fn release(&mut self, session: Session, first: u64, position: Position) {
+        if let Some(pending) = self.requests.pending.remove(&session) {
+            self.send_releases(pending.id, &pending.asked, 0);
+        }
+        let released = self
+            .requests
+            .held
+            .extract_if((session, first)..=(session, u64::MAX), |_, _| true);
+        for (_, (id, granters)) in released.collect::<Vec<_>>() {
+            self.send_releases(id, &granters, position);
+        }
+    }
+
+    /// Has this session any grant?
+    #[must_use]
+    pub fn has_grants(&self, session: Session) -> bool {
+        self.requests
+            .held
+            .range((session, 0)..=(session, u64::MAX))
+            .next()
+            .is_some()
+    }
+
+    /// The pending requests, each with its session, what it waits for, and how long it has waited.
+    pub fn pending_requests(
+        &self,
+    ) -> impl Iterator<Item = (Session, &Request, RequestState, Millis)> {
+        let pending = self.requests.pending.iter();
+        pending.map(|(session, it)| (*session, &it.request, it.state, self.now - it.since))
+    }
+
+    fn send_releases(&mut self, id: Id, granters: &[Node], position: Position) {
+        for granter in granters {
+            self.send(*granter, Message::Release { id, position });
+        }
+    }
+
+    /// Ends a pending request without a grant.
+    pub(crate) fn fail_request(&mut self, session: Session, reply: Reply) {
+        if let Some(pending) = self.requests.pending.remove(&session) {
+            self.send_releases(pending.id, &pending.asked, 0);
+            self.server.reply(session, pending.request.number, reply);
+        }
+    }
+
+    /// Starts all pending requests over, because their granters may have changed or forgotten them.
+    pub(crate) fn restart_requests(&mut self) {
+        for session in self.requests.pending.keys().copied().collect::<Vec<_>>() {
+            self.restart_request(session);
+        }
+    }
+
+    fn restart_request(&mut self, session: Session) {
+        if let Some(pending) = self.requests.pending.get_mut(&session) {
+            let (id, asked) = (
+                std::mem::take(&mut pending.id),
+                std::mem::take(&mut pending.asked),
+            );
+            (pending.state, pending.positions) = (RequestState::Closed, Positions::new());
+            self.send_releases(id, &asked, 0);
+        }
+    }
+
+    pub(crate) fn take_grant(&mut self, id: Id, positions: &Positions, also: &[Node]) {
+        let also: BTreeSet<Node> = also
+            .iter()
+            .copied()
+            .filter(|it| self.is_present(*it))
+            .collect();
+        let Some(session) = self.requests.session_of(id) else {
+            return;
+        };
+        let Some(pending) = self.requests.pending.get_mut(&session) else {
+            return;
+        };
+        merge_positions(&mut pending.positions, positions);
+        if also.is_subset(&pending.granters) {
+            self.ask_next(session);
+        } else {
+            pending.also.extend(also);
+            self.restart_request(session);
+        }
+    }
+
+    pub(crate) fn take_refusal(&mut self, id: Id) {
+        if let Some(session) = self.requests.session_of(id) {
+            self.fail_request(session, Reply::Busy);
+        }
+    }
+
+    pub(crate) fn advance_requests(&mut self) {
+        let states: Vec<_> = self
+            .requests
+            .pending
+            .iter()
+            .map(|(session, it)| (*session, it.state))
+            .collect();
+        for (session, state) in states {
+            match state {
+                RequestState::Closed if self.is_open() => self.start_request(session),
+                RequestState::Applying => self.finish_request(session),
+                RequestState::Closed | RequestState::Asking(_) => {}
+            }
+        }
+    }
+
+    /// The granters are this node, the author, and those with a reservation. Without an author to ask, they are all nodes.
+    fn start_request(&mut self, session: Session) {
+        let Some(mut pending) = self.requests.pending.remove(&session) else {
+            return;
+        };
+        let Request { author, row, .. } = &pending.request;
+        let is_unknown = author.is_none_or(|author| author != self.me && !self.is_present(author));
+        pending.is_of_all |=
+            is_unknown || !row.key.is_empty() && self.reservations.is_doubted(&row.table);
+        let mut others = if pending.is_of_all {
+            self.peers()
+        } else if row.key.is_empty() {
+            Vec::new()
+        } else {
+            self.reservations.holders_of(row).collect()
+        };
+        others.extend(author.iter().chain(&pending.also));
+        pending.granters = others
+            .into_iter()
+            .filter(|it| self.is_present(*it))
+            .chain([self.me])
+            .collect();
+        pending.id = self.next_id();
+        self.requests.pending.insert(session, pending);
+        self.ask_next(session);
+    }
+
+    fn ask_next(&mut self, session: Session) {
+        let Some(pending) = self.requests.pending.get_mut(&session) else {
+            return;
+        };
+        let Some(granter) = pending.granters.iter().nth(pending.asked.len()).copied() else {
+            (pending.state, self.requests.changed_at) = (RequestState::Applying, self.now);
+            return;
+        };
+        pending.state = RequestState::Asking(granter);
+        pending.asked.push(granter);
+        let Request { mode, waits, .. } = pending.request;
+        let ask = Ask {
+            id: pending.id,
+            session,
+            row: pending.request.row.clone(),
+            mode,
+            waits,
+        };
+        self.send(granter, Message::Ask(ask));
+    }
+
+    fn finish_request(&mut self, session: Session) {
+        let Some(pending) = self
+            .requests
+            .pending
+            .get(&session)
+            .filter(|it| self.has_applied_all(&it.positions))
+        else {
+            return;
+        };
+        // The commit of an absent node that this one lacks may have given the row another author.
+        let is_lacking = |(node, position): (&Node, &Position)| {
+            *node != self.me && self.server.visible(*node) < *position
+        };
+        if !pending.is_of_all && pending.positions.iter().any(is_lacking) {
+            self.requests
+                .pending
+                .entry(session)
+                .and_modify(|it| it.is_of_all = true);
+            self.restart_request(session);
+        } else if let Some(pending) = self.requests.pending.remove(&session) {
+            let number = pending.request.number;
+            self.requests
+                .held
+                .insert((session, number), (pending.id, pending.asked));
+            let granters = if pending.is_of_all {
+                Granters::All
+            } else {
+                Granters::Only(pending.granters)
+            };
+            self.server.reply(session, number, Reply::Granted(granters));
+        }
+    }
+}

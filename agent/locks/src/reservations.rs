@@ -1,0 +1,418 @@
+//! Reservations: a node becomes a granter of many rows, and then need not ask their authors.
+//!
+//! A reservation adds a granter, and blocks nobody. So taking and withdrawing one can't be part of a deadlock.
+
+use crate::{
+    Id, Locks, Message, Millis, Node, Position, Positions, Rows, Server, Table, Transaction,
+    merge_positions,
+};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// After so many requests for other nodes' rows in a scope, this node reserves it: a value of the key's first column, or a table.
+const REQUESTS_FOR_VALUE: u32 = 16;
+const REQUESTS_FOR_TABLE: u32 = 64;
+
+/// Requests are counted for so many scopes, and this node reserves so many at most.
+const COUNTED_MAX: usize = 10_000;
+const RESERVED_MAX: usize = 1_000;
+
+/// A reservation lasts this long, so that unused ones don't add up. A node that still needs it takes it again.
+const LIFETIME_MS: Millis = 60_000;
+
+/// After another node has needed a reserved row, the scope stays unreserved for this long. Each time in a row doubles it.
+const BACKOFF_MS: Millis = 1_000;
+
+enum OwnState {
+    /// The peers that have not consented, and the commits of those that have.
+    Announced(BTreeSet<Node>, Positions),
+    Usable,
+    /// The transactions that may rely on it.
+    Draining(Vec<Transaction>),
+}
+
+struct Own {
+    scope: Rows,
+    state: OwnState,
+    since: Millis,
+    /// It ends as soon as it is usable: see [`Locks::note_conflict`].
+    is_transient: bool,
+}
+
+enum ForeignState {
+    /// The local transactions that may not have asked its holder.
+    Unanswered(Vec<Transaction>),
+    Answered,
+    /// It lasts until this commit is visible.
+    Withdrawn(Position),
+}
+
+struct Foreign {
+    holder: Node,
+    id: Id,
+    scope: Rows,
+    state: ForeignState,
+}
+
+#[derive(Default)]
+pub(crate) struct Reservations {
+    own: BTreeMap<Id, Own>,
+    foreign: Vec<Foreign>,
+    /// The tables whose requests go to all nodes.
+    doubted: BTreeSet<Table>,
+    counts: BTreeMap<Rows, u32>,
+    /// Until when a scope stays unreserved, and for how long it did.
+    backoffs: BTreeMap<Rows, (Millis, Millis)>,
+    changed_at: Millis,
+}
+
+impl Reservations {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.own.is_empty() && self.foreign.is_empty() && self.doubted.is_empty()
+    }
+
+    /// When a wait last began; `None` if nothing waits.
+    pub(crate) fn changed_at(&self) -> Option<Millis> {
+        let waits = self
+            .own
+            .values()
+            .any(|it| !matches!(it.state, OwnState::Usable))
+            || self
+                .foreign
+                .iter()
+                .any(|it| !matches!(it.state, ForeignState::Answered));
+        waits.then_some(self.changed_at)
+    }
+
+    /// The peers that have reserved this row.
+    pub(crate) fn holders_of(&self, row: &Rows) -> impl Iterator<Item = Node> {
+        self.foreign
+            .iter()
+            .filter(|it| it.scope.contains(row))
+            .map(|it| it.holder)
+    }
+
+    pub(crate) fn is_doubted(&self, table: &Table) -> bool {
+        self.doubted.contains(table)
+    }
+
+    /// The tables in which a peer has reservations.
+    pub(crate) fn tables_of(&self, peer: Node) -> impl Iterator<Item = Table> {
+        self.foreign
+            .iter()
+            .filter(move |it| it.holder == peer)
+            .map(|it| it.scope.table.clone())
+    }
+
+    fn has_active(&self, scope: &Rows) -> bool {
+        self.own
+            .values()
+            .any(|it| it.scope == *scope && !matches!(it.state, OwnState::Draining(_)))
+    }
+}
+
+impl<S: Server> Locks<S> {
+    /// Stops trusting the authors of a table's rows until all its writers have met here once.
+    pub(crate) fn doubt_authors(&mut self, table: Table) {
+        // The consents so far may be from before the cause.
+        let is_stale = |it: &Own| it.is_transient && it.scope.table == table;
+        for id in self
+            .reservations
+            .own
+            .iter()
+            .filter(|(_, it)| is_stale(it))
+            .map(|(id, _)| *id)
+            .collect::<Vec<_>>()
+        {
+            self.drain(id);
+        }
+        self.note_conflict(table);
+    }
+
+    /// Call it when an apply worker has found a concurrent write. Two nodes then each take themselves for the row's author, and
+    /// would go on without asking for as long as both write it often.
+    pub fn note_conflict(&mut self, table: Table) {
+        if self.reservations.doubted.insert(table.clone()) {
+            self.server.watch(&Rows::of_table(table));
+        }
+    }
+
+    /// Counts a request for another node's row, and reserves the narrowest scope that has had many.
+    pub(crate) fn count_request(&mut self, row: &Rows) {
+        let (all, now) = (&mut self.reservations, self.now);
+        if all.counts.len() > COUNTED_MAX {
+            all.counts.clear();
+        }
+        let is_due = |scope: &Rows| {
+            let count = all.counts.entry(scope.clone()).or_default();
+            *count = count.saturating_add(1);
+            *count
+                >= if scope.key.is_empty() {
+                    REQUESTS_FOR_TABLE
+                } else {
+                    REQUESTS_FOR_VALUE
+                }
+        };
+        let Some(scope) = row.scopes().find(is_due) else {
+            return;
+        };
+        let is_held_back = all
+            .backoffs
+            .get(&scope)
+            .is_some_and(|(until, _)| now < *until);
+        if !is_held_back && !all.has_active(&scope) && all.own.len() < RESERVED_MAX {
+            self.reserve(scope, false);
+        }
+    }
+
+    /// Another node asks for this row. Its own rows must not cost it a round trip for long.
+    pub(crate) fn yield_reservations(&mut self, row: &Rows) {
+        let yields = |it: &Own| {
+            it.scope.contains(row) && !it.is_transient && !matches!(it.state, OwnState::Draining(_))
+        };
+        let own = self.reservations.own.iter().filter(|(_, it)| yields(it));
+        for (id, scope) in own
+            .map(|(id, it)| (*id, it.scope.clone()))
+            .collect::<Vec<_>>()
+        {
+            let (until, length) = self.reservations.backoffs.entry(scope).or_default();
+            *length = (2 * *length).clamp(BACKOFF_MS, LIFETIME_MS);
+            *until = self.now + *length;
+            self.drain(id);
+        }
+    }
+
+    /// Returns reservations that cover all that the open transactions hold, and end with those.
+    pub(crate) fn reserve_used_tables(&mut self) -> Vec<(Id, Rows)> {
+        for id in self.reservations.own.keys().copied().collect::<Vec<_>>() {
+            self.drain(id);
+        }
+        for table in self.server.used_tables() {
+            let state = OwnState::Draining(self.server.users(&table));
+            self.insert_own(Rows::of_table(table), state, true);
+        }
+        self.reservations
+            .own
+            .iter()
+            .map(|(id, it)| (*id, it.scope.clone()))
+            .collect()
+    }
+
+    fn insert_own(&mut self, scope: Rows, state: OwnState, is_transient: bool) -> Id {
+        let (id, since) = (self.next_id(), self.now);
+        self.reservations.own.insert(
+            id,
+            Own {
+                scope,
+                state,
+                since,
+                is_transient,
+            },
+        );
+        self.reservations.changed_at = since;
+        id
+    }
+
+    fn reserve(&mut self, scope: Rows, is_transient: bool) {
+        let peers: BTreeSet<Node> = self
+            .peers()
+            .into_iter()
+            .filter(|it| self.is_present(*it))
+            .collect();
+        let id = self.insert_own(
+            scope.clone(),
+            OwnState::Announced(peers.clone(), Positions::new()),
+            is_transient,
+        );
+        for peer in peers {
+            self.send(
+                peer,
+                Message::Reserve {
+                    id,
+                    scope: scope.clone(),
+                },
+            );
+        }
+    }
+
+    /// The order matters: a transaction that becomes a user later no longer finds the reservation.
+    fn drain(&mut self, id: Id) {
+        let own = self.reservations.own.get_mut(&id);
+        if let Some(own) = own.filter(|it| !matches!(it.state, OwnState::Draining(_))) {
+            if matches!(own.state, OwnState::Usable) {
+                self.server.set_usable(&own.scope, false);
+            }
+            own.state = OwnState::Draining(self.server.users(&own.scope.table));
+            self.reservations.counts.remove(&own.scope);
+            self.reservations.changed_at = self.now;
+        }
+    }
+
+    pub(crate) fn take_consent(&mut self, from: Node, id: Id, theirs: &Positions) {
+        if let Some(OwnState::Announced(peers, positions)) =
+            self.reservations.own.get_mut(&id).map(|it| &mut it.state)
+        {
+            peers.remove(&from);
+            merge_positions(positions, theirs);
+            self.reservations.changed_at = self.now;
+        }
+    }
+
+    /// The order matters: a transaction that becomes a user later finds the watch.
+    pub(crate) fn take_reservation(&mut self, holder: Node, id: Id, scope: Rows) {
+        self.server.watch(&scope);
+        let state = ForeignState::Unanswered(self.server.users(&scope.table));
+        self.reservations.foreign.push(Foreign {
+            holder,
+            id,
+            scope,
+            state,
+        });
+        self.reservations.changed_at = self.now;
+    }
+
+    pub(crate) fn take_withdrawal(&mut self, from: Node, id: Id, position: Position) {
+        for it in self
+            .reservations
+            .foreign
+            .iter_mut()
+            .filter(|it| (it.holder, it.id) == (from, id))
+        {
+            if !matches!(it.state, ForeignState::Withdrawn(_)) {
+                it.state = ForeignState::Withdrawn(position);
+            }
+        }
+        self.reservations.changed_at = self.now;
+    }
+
+    /// Withdraws all reservations of a peer at this position, and takes these instead.
+    pub(crate) fn replace_reservations(
+        &mut self,
+        peer: Node,
+        position: Position,
+        new: Vec<(Id, Rows)>,
+    ) {
+        for it in self
+            .reservations
+            .foreign
+            .iter_mut()
+            .filter(|it| it.holder == peer)
+        {
+            it.state = ForeignState::Withdrawn(position);
+        }
+        for (id, scope) in new {
+            self.server.watch(&scope);
+            self.reservations.foreign.push(Foreign {
+                holder: peer,
+                id,
+                scope,
+                state: ForeignState::Answered,
+            });
+        }
+        self.reservations.changed_at = self.now;
+    }
+
+    /// On its next connection the peer may use these IDs for other reservations.
+    pub(crate) fn cancel_consents(&mut self, peer: Node) {
+        for it in self
+            .reservations
+            .foreign
+            .iter_mut()
+            .filter(|it| it.holder == peer)
+        {
+            if matches!(it.state, ForeignState::Unanswered(_)) {
+                it.state = ForeignState::Answered;
+            }
+        }
+    }
+
+    pub(crate) fn advance_reservations(&mut self) {
+        let now = self.now;
+        self.reservations
+            .backoffs
+            .retain(|_, (until, _)| now < *until + LIFETIME_MS);
+        for scope in self
+            .reservations
+            .doubted
+            .clone()
+            .into_iter()
+            .map(Rows::of_table)
+        {
+            let is_announced = |it: &Own| {
+                it.scope == scope && it.is_transient && matches!(it.state, OwnState::Announced(..))
+            };
+            if !self.reservations.own.values().any(is_announced) {
+                self.reserve(scope, true);
+            }
+        }
+        for id in self.reservations.own.keys().copied().collect::<Vec<_>>() {
+            self.advance_own(id);
+        }
+        let mut foreign = std::mem::take(&mut self.reservations.foreign);
+        foreign.retain_mut(|it| self.advance_foreign(it));
+        self.reservations.foreign = foreign;
+    }
+
+    fn have_ended(&self, transactions: &[Transaction]) -> bool {
+        !transactions.iter().any(|it| self.server.is_running(*it))
+    }
+
+    fn advance_own(&mut self, id: Id) {
+        let Some(own) = self.reservations.own.get(&id) else {
+            return;
+        };
+        match &own.state {
+            OwnState::Announced(peers, positions) => {
+                if peers.iter().any(|it| self.is_present(*it)) || !self.has_applied_all(positions) {
+                    return;
+                }
+                if own.is_transient {
+                    self.reservations.doubted.remove(&own.scope.table);
+                    self.server.unwatch(&own.scope);
+                    self.drain(id);
+                } else if let Some(own) = self.reservations.own.get_mut(&id) {
+                    own.state = OwnState::Usable;
+                    self.server.set_usable(&own.scope, true);
+                }
+            }
+            OwnState::Usable if self.now - own.since >= LIFETIME_MS => self.drain(id),
+            OwnState::Draining(users) if self.have_ended(users) => {
+                let position = self.server.last_commit(&own.scope.table);
+                self.reservations.own.remove(&id);
+                for peer in self.peers() {
+                    self.send(peer, Message::Withdraw { id, position });
+                }
+            }
+            OwnState::Usable | OwnState::Draining(_) => {}
+        }
+    }
+
+    /// Returns whether it lasts.
+    fn advance_foreign(&mut self, it: &mut Foreign) -> bool {
+        match &it.state {
+            ForeignState::Unanswered(users) if self.may_grant() && self.have_ended(users) => {
+                let positions = self.earlier_commits(&it.scope.table);
+                self.send(
+                    it.holder,
+                    Message::Reserved {
+                        id: it.id,
+                        positions,
+                    },
+                );
+                it.state = ForeignState::Answered;
+                true
+            }
+            ForeignState::Withdrawn(position) if self.has_applied(it.holder, *position) => {
+                self.queues.note_commit(
+                    &it.scope.table,
+                    it.holder,
+                    (*position).min(self.server.visible(it.holder)),
+                );
+                self.server.unwatch(&it.scope);
+                false
+            }
+            ForeignState::Unanswered(_) | ForeignState::Answered | ForeignState::Withdrawn(_) => {
+                true
+            }
+        }
+    }
+}

@@ -1,0 +1,55 @@
+//! What the protocol needs from its node's server.
+
+use crate::{Message, Millis, Mode, Node, Position, Reply, Rows, Session, Table, Transaction};
+
+/// The server, its sessions and its connections.
+///
+/// A session locks a row without a request if all of this holds: the node is open, no watch covers the row, and either this node
+/// wrote the row's newest version or a usable reservation covers it. The session MUST become a user of the table before it
+/// checks that, and MUST count as a holder of the row from before the check.
+pub trait Server {
+    /// Sends a message on the current connection to a peer.
+    fn send(&mut self, to: Node, message: &Message);
+
+    /// Closes the connection to a peer, and discards what it has not delivered.
+    fn disconnect(&mut self, peer: Node);
+
+    /// Answers a session's request with this number.
+    fn reply(&mut self, session: Session, number: u64, reply: Reply);
+
+    /// How far a peer's commits are visible here.
+    fn visible(&self, peer: Node) -> Position;
+
+    /// A position behind all of this node's commits.
+    fn wal_end(&mut self) -> Position;
+
+    /// A position behind the commits of the local transactions that have locked rows of this table, and hold them no longer.
+    fn last_commit(&mut self, table: &Table) -> Position;
+
+    /// The local sessions whose locks on this row conflict with `mode`.
+    fn holders(&mut self, row: &Rows, mode: Mode) -> Vec<Session>;
+
+    /// The open transactions that have locked rows of this table, or are about to.
+    fn users(&mut self, table: &Table) -> Vec<Transaction>;
+
+    /// The tables that have users.
+    fn used_tables(&mut self) -> Vec<Table>;
+
+    /// Is a transaction still open?
+    fn is_running(&self, transaction: Transaction) -> bool;
+
+    /// Each local session that waits for a lock of this server, with one that blocks it.
+    fn local_waits(&mut self) -> Vec<(Session, Session)>;
+
+    /// Sessions need a request for any row from this time on.
+    fn open_until(&mut self, deadline: Millis);
+
+    /// Begins a watch: sessions need a request for these rows. Watches of the same rows add up.
+    fn watch(&mut self, rows: &Rows);
+
+    /// Ends one watch.
+    fn unwatch(&mut self, rows: &Rows);
+
+    /// Makes a reservation of this node usable, or unusable. A transaction that has used it may continue to.
+    fn set_usable(&mut self, scope: &Rows, is_usable: bool);
+}

@@ -1,0 +1,123 @@
+//! The names of nodes, sessions, rows and lock modes.
+
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// A node with one data epoch.
+pub type Node = u32;
+
+/// A position in a node's WAL.
+pub type Position = u64;
+
+/// A position for each of some nodes.
+pub type Positions = BTreeMap<Node, Position>;
+
+/// A reading of this node's monotonic clock, or a duration, in milliseconds.
+pub type Millis = u64;
+
+/// A session's process ID on its node.
+pub type Session = i32;
+
+/// Stands for the apply workers of a node, and for anything else that only delays a commit's visibility.
+pub const STREAMS: Session = 0;
+
+/// Names a request or a reservation among those of its node.
+pub type Id = u64;
+
+/// A table's name, which is the same on all nodes.
+pub type Table = Vec<u8>;
+
+/// The rows of a table whose keys begin with these values.
+///
+/// A lock names one row by its whole key. The lock with the empty key is the table's *intent lock*: its writers share it, and a migration
+/// takes it to pause them.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Rows {
+    /// The table.
+    pub table: Table,
+    /// The values of the key's first columns.
+    pub key: Vec<Vec<u8>>,
+}
+
+impl Rows {
+    /// All rows of a table.
+    #[must_use]
+    pub fn of_table(table: Table) -> Rows {
+        Rows {
+            table,
+            key: Vec::new(),
+        }
+    }
+
+    /// The scopes that a node can reserve for this row, narrowest first: the value of the key's first column, and the table.
+    pub fn scopes(&self) -> impl Iterator<Item = Rows> {
+        let lengths = (0..self.key.len().clamp(1, 2)).rev();
+        lengths.map(|length| Rows {
+            table: self.table.clone(),
+            key: self.key[..length].to_vec(),
+        })
+    }
+
+    /// The commit that the next holder of this lock must have. An intent lock only orders: its next holder may block that commit's replay.
+    pub(crate) fn awaited_position(&self, commit: Position) -> Position {
+        if self.key.is_empty() { 0 } else { commit }
+    }
+
+    /// Is `other` among these rows?
+    #[must_use]
+    pub fn contains(&self, other: &Rows) -> bool {
+        self.table == other.table && other.key.starts_with(&self.key)
+    }
+}
+
+/// PostgreSQL's modes of row locks, weakest first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Mode {
+    /// `FOR KEY SHARE`. Other nodes may change the row's author meanwhile, so its request names no author.
+    KeyShare,
+    /// `FOR SHARE`.
+    Share,
+    /// `FOR NO KEY UPDATE`, and `UPDATE`.
+    NoKeyUpdate,
+    /// `FOR UPDATE`, `DELETE`, and an `UPDATE` of a unique value.
+    Update,
+}
+
+impl Mode {
+    /// Must a lock in this mode wait for one in the other?
+    #[must_use]
+    pub fn conflicts_with(self, other: Mode) -> bool {
+        let weakest = if self.min(other) == Mode::KeyShare {
+            Mode::Update
+        } else {
+            Mode::NoKeyUpdate
+        };
+        self.max(other) >= weakest
+    }
+}
+
+/// A session of any node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Process {
+    /// Its node.
+    pub node: Node,
+    /// Its ID there, or [`STREAMS`].
+    pub session: Session,
+}
+
+/// One of a local session's transactions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Transaction {
+    /// The session.
+    pub session: Session,
+    /// Differs from that of the session's other transactions.
+    pub serial: u64,
+}
+
+/// Raises each position to that in `other`.
+pub(crate) fn merge_positions(positions: &mut Positions, other: &Positions) {
+    for (node, position) in other {
+        let known = positions.entry(*node).or_default();
+        *known = (*known).max(*position);
+    }
+}
