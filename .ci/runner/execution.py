@@ -19,6 +19,7 @@ PRIVATE_SHM = ["unshare", "--ipc", "--mount", "sh", "-euc", 'mount -t tmpfs tmpf
 KEPT_VARIABLES = (
     "SEEDS",
     "JUDGE_SEEDS",
+    "PGAA_TEST_ROW_LOCKS",
     "ONE_WRITER",
     "PGAA_TEST_RELEASE",
     "PGAA_TEST_AGENT",

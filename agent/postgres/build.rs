@@ -22,6 +22,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let mut entries = String::new();
     for major in majors.split_whitespace() {
         println!("cargo::rerun-if-changed=../module");
+        println!("cargo::rerun-if-changed=../locks");
         let mut build = Command::new("../module/build");
         build.arg("--output").arg(&output).arg(major);
         build.env("CARGO_TARGET_DIR", &output);

@@ -43,13 +43,14 @@ const POSTGRES: [&str; 17] = [
     "client",
 ];
 
-const MODULE: [&str; 10] = [
+const MODULE: [&str; 11] = [
     "hooks",
     "background",
     "prefetcher",
     "receiver",
     "apply",
     "session",
+    "locks",
     "sender",
     "rows",
     "mesh",
@@ -199,7 +200,7 @@ fn a_layer_imports_only_those_below_it() {
 /// `pg/` wraps the server's interfaces. Lower this number when a wrapper replaces blocks elsewhere.
 #[test]
 fn unsafe_code_outside_the_wrappers_does_not_grow() {
-    const BLOCKS_MAX: usize = 561;
+    const BLOCKS_MAX: usize = 556;
     let layers = MODULE.iter().filter(|layer| **layer != "pg");
     let sources = layers.flat_map(|layer| layer_sources("module/src", layer));
     let blocks: usize = sources.map(|it| it.1.matches("unsafe{").count()).sum();

@@ -321,6 +321,7 @@ fn spawn_workers(tasks: &mut Tasks, node: &DaemonContext) {
         ("answers", task_with(&node.for_failover, pings::request_all)),
         ("durability", task_with(&node.for_failover, durability::run)),
         ("flow", task_with(&node.for_failover, failover::flow::run)),
+        ("locks", task_with(&node.for_failover, failover::locks::run)),
         (
             "leases",
             task_with(&node.for_join, join::lease::expire_leases),

@@ -1,11 +1,12 @@
 //! The library that pgaa preloads into PostgreSQL: see `docs/design/server-module.md`.
 //!
-//! A fault here takes the database down. So it has no threads, no network beyond the streams, and never waits
+//! A fault here takes the database down. So it has no threads, no network beyond connections to the peers' servers, and never waits
 //! for the agent. Each hook calls its predecessor outside of `pg_guard`, which would rewrite that one's errors.
 
 mod apply;
 mod background;
 mod hooks;
+mod locks;
 mod mesh;
 mod pg;
 mod prefetcher;
@@ -47,7 +48,7 @@ pub extern "C-unwind" fn _PG_init() {
 /// Transaction callbacks run in the reverse of this order, which matters at a commit:
 ///
 /// 1. `session::notify` and `apply::conflicts` write first, so that the others see their writes.
-/// 2. `rows::local_writes` and `mesh::catalog_changes` run after all callbacks that write.
+/// 2. `rows::local_writes`, `mesh::catalog_changes` and `locks` run after all callbacks that write.
 /// 3. `apply::order` gives the commit its position, and no later callback may fail.
 /// 4. `session::flow` delays the session last, when the others have completed the commit.
 fn install_hooks() {
@@ -62,6 +63,7 @@ fn install_hooks() {
     sender::streaming::define_parameter();
     pg::layout::install();
     session::heap_writes::install();
+    locks::install();
     mesh::catalog_changes::install();
     apply::order::install();
     mesh::wal_message::install();

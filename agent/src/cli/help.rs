@@ -7,7 +7,9 @@ use clap::CommandFactory;
 const GROUPS: [(&str, &[&str]); 4] = [
     (
         "Observe",
-        &["status", "doctor", "topology", "clock", "events", "wait"],
+        &[
+            "status", "doctor", "topology", "locks", "clock", "events", "wait",
+        ],
     ),
     (
         "Data",

@@ -115,6 +115,9 @@ fn dispatch_command(global: Global, command: Command) -> Result<Exit, CommandFai
         Command::Topology(OutputArg { output }) => {
             run_blocking(reading::show_report(g, ReportView::Topology, output))
         }
+        Command::Locks(OutputArg { output }) => {
+            run_blocking(reading::show_report(g, ReportView::Locks, output))
+        }
         Command::Doctor(arguments) => run_blocking(doctor::run_doctor(g, arguments)),
         Command::Clock(OutputArg { output }) => run_blocking(reading::show_clock(g, output)),
         Command::Events {

@@ -1,8 +1,8 @@
-//! The commands that only read: status, nodes, topology, clock, events.
+//! The commands that only read: status, nodes, topology, locks, clock, events.
 
 use super::args::{Global, Output};
 use super::exit::{CommandFailure, Exit};
-use super::render::{Page, clock, members, outcome, status, topology};
+use super::render::{Page, clock, locks, members, outcome, status, topology};
 use super::session::connect_to_agent;
 use super::terminal::{new_page, print_text, redraw_screen};
 use pgaa_base::clock::Clocks;
@@ -24,6 +24,8 @@ pub enum ReportView {
     Topology,
     /// The clocks.
     Clock,
+    /// The row locks.
+    Locks,
 }
 
 /// The fields that every version of the report has.
@@ -59,6 +61,7 @@ fn render_view(view: ReportView, report: &StatusReport) -> String {
         ReportView::Status => status::write_report(&mut page, report),
         ReportView::Nodes => members::write_long(&mut page, report),
         ReportView::Clock => clock::write_report(&mut page, report),
+        ReportView::Locks => locks::write_report(&mut page, report.locks.as_ref()),
         ReportView::Topology => {
             page.heading("EDGES", &topology::edge_summary(report));
             status::write_legend(&mut page);
@@ -75,7 +78,7 @@ fn render_view(view: ReportView, report: &StatusReport) -> String {
     page.into_text()
 }
 
-/// `status`, `node list` and `topology`.
+/// `status`, `node list`, `topology` and `locks`.
 pub async fn show_report(
     global: &Global,
     view: ReportView,

@@ -128,11 +128,21 @@ UPDATE line SET price = 4
 -- all => 1|-1|4|8
 TABLE line
 
+-- check: row locks across the nodes
+-- n2 local
+BEGIN; SELECT FROM item WHERE id = 1 FOR UPDATE
+-- n1 => error 55P03
+SELECT FROM item WHERE id = 1 FOR UPDATE NOWAIT
+-- n1 => 2
+SELECT id FROM item WHERE id IN (1, 2) ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED
+-- n2 local
+COMMIT
+
 -- check: a deadlock with the apply worker
 -- n2 local
-BEGIN; SELECT FROM item WHERE id = 2 FOR UPDATE
+SET pgaa.row_locks = off; BEGIN; SELECT FROM item WHERE id = 2 FOR UPDATE
 -- n1
-UPDATE item SET body = 'remote' WHERE id = 1; UPDATE item SET body = 'remote' WHERE id = 2
+SET pgaa.row_locks = off; UPDATE item SET body = 'remote' WHERE id = 1; UPDATE item SET body = 'remote' WHERE id = 2
 -- n2 => t
 SELECT count(*) > 0 FROM pg_locks WHERE NOT granted
 -- n2 local => error 40P01

@@ -14,6 +14,7 @@ mod homes;
 mod join;
 mod keyless;
 mod large_join;
+mod locks;
 mod merge;
 mod migration;
 mod order;
@@ -52,7 +53,7 @@ const NEVER: Duration = Duration::from_secs(120);
 type Measure = fn() -> Result<()>;
 
 /// What can be measured alone. `join` stands for [`JOIN_PARTS`].
-const PARTS: [(&str, Measure); 32] = [
+const PARTS: [(&str, Measure); 33] = [
     ("far", large_join::far),
     ("large", large_join::large),
     ("restore", restore::measure),
@@ -80,6 +81,7 @@ const PARTS: [(&str, Measure); 32] = [
     ("waits", waits::measure),
     ("twin", twin::compare),
     ("homes", homes::compare),
+    ("locks", locks::compare),
     ("pooler", pooler::compare),
     ("faults", faults::compare),
     ("scale", scale::measure),

@@ -20,6 +20,7 @@ pub mod poll;
 pub mod power;
 pub mod process;
 pub mod release;
+pub mod row_locks;
 pub mod scenario;
 pub mod server;
 pub mod session;

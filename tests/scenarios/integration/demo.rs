@@ -377,14 +377,13 @@ fn prometheus_answers_each_query_of_the_dashboard_from_the_demo() -> Result<()> 
         .collect();
     let prometheus = Prometheus::start(None, &targets, &caller.home.join("prometheus"))?;
     eventually("each panel has data", || prometheus.answers_dashboard())?;
-    // Only the released names in milliseconds and microseconds break the conventions.
     let lint = format!(
         "curl --silent http://{}/metrics | promtool check metrics 2>&1",
         targets[0]
     );
-    let said = String::from_utf8(output(clean("sh").args(["-c", &lint]))?.stdout)?;
-    let is_released = |line: &str| line.contains("_ms ") || line.contains("_us ");
-    ensure!(!said.is_empty() && said.lines().all(is_released), "{said}");
+    let checked = output(clean("sh").args(["-c", &lint]))?;
+    let said = String::from_utf8(checked.stdout)?;
+    ensure!(checked.status.success() && said.is_empty(), "{said}");
     Ok(())
 }
 

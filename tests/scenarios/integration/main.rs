@@ -60,6 +60,7 @@ mod resume;
 mod resync;
 mod roles;
 mod rollback;
+mod row_locks;
 mod rows;
 mod same_result;
 mod schema_changes;

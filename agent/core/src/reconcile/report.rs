@@ -12,6 +12,7 @@ use crate::ids::NodeId;
 use crate::observed::{Fact, PostgresFacts};
 use crate::plan::{Inputs, Plan, clock, desired_providers, retained_wal, state_of};
 use crate::replication::flow::FlowReport;
+use crate::replication::locks::LocksReport;
 use crate::restore::proof::Proofs;
 use crate::rows::RowsView;
 use crate::status::{
@@ -68,6 +69,8 @@ pub struct StatusInputs {
     pub durability: Option<DurabilityReport>,
     /// See [`StatusReport::flow`].
     pub flow: FlowReport,
+    /// See [`StatusReport::locks`].
+    pub locks: Option<LocksReport>,
 }
 
 /// Makes the report.
@@ -133,6 +136,7 @@ pub fn build_report(inputs: &Inputs<'_>, plan: &Plan, mut around: StatusInputs) 
         conflicts: around.conflicts,
         durability: around.durability,
         flow: around.flow,
+        locks: around.locks,
         founding: around.founding.map(|(founding, _, _)| founding),
         proofs: around.proofs,
         backup: around.backup,

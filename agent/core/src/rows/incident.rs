@@ -27,6 +27,8 @@ pub struct IncidentCounts {
     pub counter: u64,
     /// Tables in which a repair has restored rows that may have been deleted.
     pub restored: u64,
+    /// Tables in which writes have lost to concurrent ones, although they have row locks.
+    pub conflict: u64,
 }
 
 impl IncidentCounts {
@@ -82,6 +84,12 @@ impl IncidentCounts {
                 Health::Degraded,
                 FindingCode::RowsRestored,
                 "tables with restored rows that may have been deleted on purpose",
+            ),
+            (
+                self.conflict,
+                Health::Degraded,
+                FindingCode::WritesLost,
+                "tables in which a write has lost to a concurrent one of another node",
             ),
             (
                 self.undone,

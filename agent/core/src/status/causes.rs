@@ -54,10 +54,11 @@ const OF_ITSELF: [Code; 7] = [
 ];
 
 /// Findings about the edges of an unavailable node, which name it.
-const OF_ITS_EDGES: [Code; 8] = [
+const OF_ITS_EDGES: [Code; 9] = [
     Code::BackupOwnerGone,
     Code::EdgeDown,
     Code::EdgeRelayed,
+    Code::LocksSkipped,
     Code::EdgeSlow,
     Code::EdgeWaiting,
     Code::ProviderUnreachable,

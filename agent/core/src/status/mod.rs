@@ -23,6 +23,7 @@ use crate::finding::{Finding, Health, WaitingOn};
 use crate::ids::{ClusterId, Lsn, NodeId, Ordinal};
 use crate::observed::SettingDrift;
 use crate::replication::flow::FlowReport;
+use crate::replication::locks::LocksReport;
 use crate::replication::tables::TablesReport;
 use crate::restore::proof::Proofs;
 use crate::rows::RowsView;
@@ -56,6 +57,9 @@ pub struct StatusReport {
     /// Whether commits are delayed for a member that falls behind.
     #[serde(default)]
     pub flow: FlowReport,
+    /// Row locks across the nodes, unless they are turned off.
+    #[serde(default)]
+    pub locks: Option<LocksReport>,
     /// Every member that is known, the answering one among them, by name.
     pub members: Vec<MemberReport>,
     /// The nodes that only vote. They are not among `members`.

@@ -21,7 +21,7 @@ pub fn to_send(report: &StatusReport) -> Vec<Finding> {
 }
 
 /// Every node finds these itself, in its own words.
-const MESH_WIDE: [FindingCode; 12] = [
+const MESH_WIDE: [FindingCode; 13] = [
     FindingCode::BackupNoOwner,
     FindingCode::BackupOwnerGone,
     FindingCode::ClockApart,
@@ -34,6 +34,7 @@ const MESH_WIDE: [FindingCode; 12] = [
     FindingCode::RowsRestored,
     FindingCode::RowsSplit,
     FindingCode::TableMismatch,
+    FindingCode::WritesLost,
 ];
 
 /// A problem of other members.

@@ -7,6 +7,7 @@ pub mod flow;
 pub mod home;
 pub mod jobs;
 pub mod lease;
+pub mod locks;
 pub mod pings;
 pub mod sickness;
 pub mod silence;

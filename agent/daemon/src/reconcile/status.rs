@@ -85,6 +85,7 @@ pub fn status_inputs(node: &DaemonContext, now: Now, since: Wall) -> StatusInput
         home: HomeReport::default(),
         durability: node.for_failover.failover.durability().clone(),
         flow: node.for_failover.failover.flow().0.clone(),
+        locks: node.for_failover.failover.locks().0.clone(),
     }
 }
 
@@ -224,6 +225,7 @@ fn collect_findings(node: &DaemonContext) -> Vec<Finding> {
     findings.extend(join::replacement::too_few_finding(node));
     findings.extend(unproven_backups_finding(node));
     findings.extend(node.for_failover.failover.flow().1.clone());
+    findings.extend(node.for_failover.failover.locks().1.clone());
     findings.extend(crate::failover::sickness::sickness_findings(
         &node.for_failover,
     ));

@@ -7,6 +7,7 @@ use pgaa_core::failover::sickness::HealthTable;
 use pgaa_core::failover::turns::Turns;
 use pgaa_core::finding::Finding;
 use pgaa_core::replication::flow::FlowReport;
+use pgaa_core::replication::locks::LocksReport;
 use pgaa_network::telemetry::Balancers;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -28,6 +29,7 @@ pub struct FailoverState {
     drain: tokio::sync::Mutex<()>,
     durability: watch::Sender<Option<DurabilityReport>>,
     flow: watch::Sender<(FlowReport, Vec<Finding>)>,
+    locks: watch::Sender<(Option<LocksReport>, Vec<Finding>)>,
     draining: watch::Sender<Option<&'static str>>,
     is_retired: AtomicBool,
 }
@@ -43,6 +45,7 @@ impl FailoverState {
             drain: tokio::sync::Mutex::default(),
             durability: watch::Sender::default(),
             flow: watch::Sender::default(),
+            locks: watch::Sender::default(),
             draining: watch::Sender::default(),
             is_retired: AtomicBool::default(),
         }
@@ -71,6 +74,15 @@ impl FailoverState {
 
     pub fn set_flow(&self, report: FlowReport, findings: Vec<Finding>) {
         self.flow.send_replace((report, findings));
+    }
+
+    /// The state of the row locks, and their findings.
+    pub fn locks(&self) -> Ref<'_, (Option<LocksReport>, Vec<Finding>)> {
+        self.locks.borrow()
+    }
+
+    pub fn set_locks(&self, report: Option<LocksReport>, findings: Vec<Finding>) {
+        self.locks.send_replace((report, findings));
     }
 
     /// The reason why this node is draining, if it is.

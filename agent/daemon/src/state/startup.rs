@@ -181,6 +181,7 @@ pub(super) fn first_report(
         home: HomeReport::default(),
         durability: None,
         flow: pgaa_core::replication::flow::FlowReport::default(),
+        locks: None,
     };
     build_report(&inputs, &Plan::default(), around)
 }

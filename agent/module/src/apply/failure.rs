@@ -106,16 +106,15 @@ pub fn watch_errors() {
             ..PAST.get()
         });
     }
-    // SAFETY: the callback takes no argument, and the library is never unloaded.
-    unsafe { pg_sys::before_shmem_exit(Some(on_exit), 0.into()) }
+    pg::before_exit(on_exit)
 }
 
 /// pglogical waits for 5 s or more before it replaces a worker, unless that has exited cleanly.
 #[pg_guard]
 extern "C-unwind" fn on_exit(code: c_int, _argument: pg_sys::Datum) {
     if code != 0 && PAST.get().is_retried_at_once {
-        // SAFETY: a callback may exit again, as a fatal error in it would. The remaining callbacks then run.
-        unsafe { pg_sys::proc_exit(0) }
+        // A callback may exit again, as a fatal error in it would. The remaining callbacks then run.
+        pg::exit_process()
     }
 }
 

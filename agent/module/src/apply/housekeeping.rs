@@ -4,7 +4,7 @@
 //! <https://github.com/2ndQuadrant/pglogical/issues/217>.
 
 use crate::mesh::flow::now_us;
-use crate::session::mesh_settings;
+use crate::pg;
 use pgrx::pg_sys;
 use std::cell::Cell;
 
@@ -22,7 +22,7 @@ pub fn between_transactions() {
         return;
     }
     pgrx::check_for_interrupts!();
-    mesh_settings::reload_if_asked();
+    pg::reloads::reload_if_asked();
     let now = now_us();
     if now - REPORTED_AT_US.get() >= STATISTICS_EVERY_US {
         REPORTED_AT_US.set(now);

@@ -19,8 +19,7 @@ const EXEMPT: [NodeTag; 3] = [
 
 /// Runs a utility statement. An error may jump over this frame; the rollback then restores the setting.
 pub fn limit_lock_waits(tag: NodeTag, run: impl FnOnce()) {
-    // SAFETY: copies a variable of this process.
-    let is_limited = (1..=WAIT_MS_MAX).contains(&unsafe { pg_sys::LockTimeout });
+    let is_limited = (1..=WAIT_MS_MAX).contains(&pg::lock_timeout_ms());
     if !worker::applies_for_mesh() || is_limited || EXEMPT.contains(&tag) {
         return run();
     }

@@ -22,7 +22,6 @@ pub mod writer;
 use crate::mesh::worker;
 use crate::pg;
 use crate::rows::local_writes;
-use crate::session::mesh_settings;
 use pgrx::pg_sys::XactEvent;
 
 /// Prepares a process when it turns out to be an apply worker of the mesh.
@@ -34,7 +33,7 @@ pub fn install() {
             deadlock::register_worker();
             failure::watch_errors();
             local_writes::begin_tracking();
-            mesh_settings::watch_reloads();
+            pg::reloads::watch_reloads();
         }
         if event == XactEvent::XACT_EVENT_PRE_COMMIT && worker::applies_for_mesh() {
             local_writes::check_removals(|| order::seen_position(0));

@@ -21,8 +21,7 @@ fn on_transaction(_event: pg_sys::XactEvent::Type) {
     if !IS_CONNECTED.replace(true) && worker::entry_point() == Some(b"pglogical_supervisor_main") {
         #[cfg(feature = "pg15")]
         crate::background::barriers::install();
-        // SAFETY: the callback takes no argument.
-        unsafe { pg_sys::before_shmem_exit(Some(on_exit), 0.into()) }
+        pg::before_exit(on_exit)
     }
 }
 

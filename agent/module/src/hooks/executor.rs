@@ -3,6 +3,7 @@
 //! PostgreSQL locks each row before it changes it if the table has a `BEFORE` row trigger, even one that doesn't
 //! fire. Tables of an upgraded mesh have one until the agent has dropped it.
 
+use crate::locks::queues;
 use crate::pg;
 use crate::rows::internal_trigger::{
     KEEP_NEWER, hide_triggers, only_ours_precede_updates, send_last,
@@ -70,6 +71,7 @@ unsafe extern "C-unwind" fn start_hook(query: *mut pg_sys::QueryDesc, flags: c_i
                 home::with_home_hint(|| NEXT.unwrap_or(standard_ExecutorStart)(query, flags));
             });
         });
+        queues::wrap_query(&*query);
         let state = (*query).estate.as_ref();
         for cell in state.map_or(&[][..], |it| pg::list_cells(it.es_opened_result_relations)) {
             let target = cell.ptr_value.cast::<pg_sys::ResultRelInfo>();

@@ -3,8 +3,9 @@
 //! PostgreSQL advances an origin before the commit is visible, and not at all for a transaction without rows.
 
 use crate::pg;
-use pgrx::{pg_guard, pg_sys};
-use std::ffi::c_long;
+use crate::pg::shared_memory::{self, Area};
+use pgrx::pg_sys;
+use std::ffi::{c_long, c_void};
 use std::ptr::null_mut;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::SeqCst};
 
@@ -42,47 +43,19 @@ struct Shared {
 }
 
 static mut SHARED: *mut Shared = null_mut();
-static mut NEXT_REQUEST: pg_sys::shmem_request_hook_type = None;
-static mut NEXT_STARTUP: pg_sys::shmem_startup_hook_type = None;
 
 pub fn install() {
-    // SAFETY: runs once, in the postmaster's only thread.
-    unsafe {
-        NEXT_REQUEST = pg_sys::shmem_request_hook;
-        pg_sys::shmem_request_hook = Some(shmem_request_hook);
-        NEXT_STARTUP = pg_sys::shmem_startup_hook;
-        pg_sys::shmem_startup_hook = Some(shmem_startup_hook);
-    }
-}
-
-#[pg_guard]
-extern "C-unwind" fn shmem_request_hook() {
-    // SAFETY: the postmaster calls this where requests are allowed. An error there ends it.
-    unsafe {
-        if let Some(next) = NEXT_REQUEST {
-            next();
-        }
-        pg_sys::RequestAddinShmemSpace(size_of::<Shared>());
-    }
-}
-
-#[pg_guard]
-extern "C-unwind" fn shmem_startup_hook() {
-    // SAFETY: only the postmaster runs, also after a crash. Zeros are valid for all fields.
-    unsafe {
-        if let Some(next) = NEXT_STARTUP {
-            next();
-        }
-        let mut found = false;
-        SHARED =
-            pg_sys::ShmemInitStruct(c"pgaa progress".as_ptr(), size_of::<Shared>(), &mut found)
-                .cast();
-        if !found {
-            SHARED.write_bytes(0, 1);
-            (0..SIGNALS as u16)
-                .for_each(|origin| pg_sys::ConditionVariableInit(condition_variable(origin)));
-        }
-    }
+    // SAFETY: only the postmaster runs. Zeros are valid for all fields.
+    let initialise = |area: *mut c_void| unsafe {
+        SHARED = area.cast();
+        (0..SIGNALS as u16)
+            .for_each(|origin| pg_sys::ConditionVariableInit(condition_variable(origin)));
+    };
+    shared_memory::reserve(Area {
+        name: c"pgaa progress",
+        size: size_of::<Shared>,
+        initialise,
+    });
 }
 
 fn of_origin(origin: u16) -> &'static OriginProgress {

@@ -40,8 +40,7 @@ thread_local! {
 }
 
 pub fn install() {
-    // SAFETY: the callback takes no argument, and the library is never unloaded.
-    unsafe { pg_sys::CacheRegisterRelcacheCallback(Some(on_invalidation), 0.into()) }
+    pg::on_invalidation(on_invalidation)
 }
 
 #[pg_guard]

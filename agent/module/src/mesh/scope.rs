@@ -4,8 +4,9 @@
 //! role, parallel workers inherit it, and SQL can't change it.
 
 use super::worker;
-use crate::pg;
+use crate::pg::{self, copy_bytes, parameters};
 use pgrx::{GucContext, GucFlags, GucRegistry, GucSetting, pg_sys};
+use std::cell::OnceCell;
 use std::ffi::c_int;
 
 /// PostgreSQL uses the lowest three bits.
@@ -14,6 +15,9 @@ const MASK: c_int = 7 << SHIFT;
 const REPLICA_ONLY: c_int = 8 << SHIFT;
 
 static AGENT_SESSION: GucSetting<bool> = GucSetting::<bool>::new(false);
+
+/// `pgaa.home_only`
+pub static ONE_WRITER: GucSetting<bool> = GucSetting::<bool>::new(false);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Scope {
@@ -130,4 +134,44 @@ impl Identity {
         self.context &= !(pg_sys::SECURITY_NOFORCE_RLS as c_int);
         self.restricted().with_role(role).within(Scope::Confined)
     }
+}
+
+/// Does this process run the statements of users?
+pub fn is_application() -> bool {
+    thread_local! {
+        /// The programs that the agent runs for a join connect with the streams' options, which don't mark its sessions.
+        static IS_MESH: OnceCell<bool> = const { OnceCell::new() };
+    }
+    runs_applications()
+        && !is_mesh_process()
+        && !IS_MESH.with(|known| *known.get_or_init(is_mesh_connection))
+}
+
+/// Sessions of clients do, and background workers such as pg_cron's jobs. Its launcher only logs them, and a parallel worker
+/// is covered by its leader.
+fn runs_applications() -> bool {
+    let is_foreign = |name: &[u8]| {
+        !name.starts_with(b"pglogical_")
+            && !name.starts_with(b"pgaa_")
+            && ![&b"ParallelWorkerMain"[..], b"PgCronLauncherMain"].contains(&name)
+    };
+    pg::backend_type() == pg_sys::BackendType::B_BACKEND
+        || pg::database_oid() != pg_sys::InvalidOid && worker::entry_point().is_some_and(is_foreign)
+}
+
+/// Our connection strings set `pgaa.replicate_schema`. Needs a transaction.
+pub fn is_mesh_connection() -> bool {
+    let is_ours = |parameter: &*mut pg_sys::config_generic| {
+        // SAFETY: no library is loaded meanwhile.
+        unsafe {
+            (**parameter).source == pg_sys::GucSource::PGC_S_CLIENT
+                && copy_bytes((**parameter).name) == b"pgaa.replicate_schema"
+        }
+    };
+    pg::runs_as_superuser() && parameters::all().iter().any(is_ours)
+}
+
+/// Is `writes.mode` "home"?
+pub fn has_one_writer() -> bool {
+    ONE_WRITER.get()
 }

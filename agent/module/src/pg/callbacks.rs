@@ -2,7 +2,7 @@
 
 use pgrx::pg_guard;
 use pgrx::pg_sys::{self, ResourceReleasePhase, SubTransactionId, SubXactEvent, XactEvent};
-use std::ffi::c_void;
+use std::ffi::{c_int, c_void};
 use std::mem::transmute;
 
 /// A resource manager's `rm_decode`.
@@ -69,4 +69,16 @@ pub fn resource_manager(manager: pg_sys::RmgrIds::Type) -> *mut pg_sys::RmgrData
     (&raw mut pg_sys::RmgrTable)
         .cast::<pg_sys::RmgrData>()
         .wrapping_add(manager as usize)
+}
+
+/// The callback runs when this process exits, while it can still use shared memory and transactions.
+pub fn before_exit(callback: extern "C-unwind" fn(c_int, pg_sys::Datum)) {
+    // SAFETY: the callback takes no argument, and the library is never unloaded.
+    unsafe { pg_sys::before_shmem_exit(Some(callback), 0.into()) }
+}
+
+/// The callback gets a relation whose definition has changed, or the invalid OID for all.
+pub fn on_invalidation(callback: extern "C-unwind" fn(pg_sys::Datum, pg_sys::Oid)) {
+    // SAFETY: the callback takes no argument, and the library is never unloaded.
+    unsafe { pg_sys::CacheRegisterRelcacheCallback(Some(callback), 0.into()) }
 }

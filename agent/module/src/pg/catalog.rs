@@ -167,3 +167,32 @@ pub fn find_role(name: &CStr) -> Option<Oid> {
     let role = unsafe { pg_sys::get_role_oid(name.as_ptr(), true) };
     (role != pg_sys::InvalidOid).then_some(role)
 }
+
+/// The names of its schema and of itself. Both are empty if it doesn't exist.
+pub fn relation_names(oid: Oid) -> [Vec<u8>; 2] {
+    // SAFETY: catalog lookups, whose results are null or strings.
+    unsafe {
+        [
+            pg_sys::get_namespace_name(pg_sys::get_rel_namespace(oid)),
+            pg_sys::get_rel_name(oid),
+        ]
+        .map(|it| super::copy_bytes(it))
+    }
+}
+
+/// The tables that it is a partition of, the root last.
+pub fn partition_ancestors(table: Oid) -> Vec<Oid> {
+    unsafe extern "C-unwind" {
+        fn get_partition_ancestors(partition: Oid) -> *mut pg_sys::List;
+    }
+    // SAFETY: a catalog lookup, whose result is a new list of OIDs.
+    unsafe {
+        let look_up = || pg_sys::ffi::pg_guard_ffi_boundary(|| get_partition_ancestors(table));
+        super::list_oids(
+            pg_sys::get_rel_relispartition(table)
+                .then(look_up)
+                .unwrap_or_default(),
+        )
+        .collect()
+    }
+}

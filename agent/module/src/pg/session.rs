@@ -127,3 +127,103 @@ pub fn in_transaction<T>(work: impl FnOnce() -> T) -> T {
         result
     }
 }
+
+/// Sleeps until the latch is set, for `time_ms` at most, and handles interrupts. `pg_stat_activity` shows the wait event.
+pub fn await_latch(time_ms: u64, event: u32) {
+    let events = pg_sys::WL_LATCH_SET | pg_sys::WL_TIMEOUT | pg_sys::WL_EXIT_ON_PM_DEATH;
+    // SAFETY: the usual wait for this process's own latch.
+    unsafe {
+        pg_sys::WaitLatch(pg_sys::MyLatch, events.cast_signed(), time_ms as _, event);
+        pg_sys::ResetLatch(pg_sys::MyLatch);
+    }
+    pgrx::check_for_interrupts!();
+}
+
+/// A prepared transaction commits in any session, even after a restart.
+pub fn may_have_prepared() -> bool {
+    unsafe extern "C" {
+        static max_prepared_xacts: std::ffi::c_int;
+    }
+    // SAFETY: copies a setting.
+    unsafe { max_prepared_xacts > 0 }
+}
+
+/// Milliseconds since the machine booted, including the time in which it was suspended.
+pub fn boot_time_ms() -> u64 {
+    let mut time = libc::timespec {
+        tv_sec: 0,
+        tv_nsec: 0,
+    };
+    // SAFETY: writes only to `time`. If it fails, every lease has expired.
+    match unsafe { libc::clock_gettime(libc::CLOCK_BOOTTIME, &raw mut time) } {
+        0 => time.tv_sec as u64 * 1000 + time.tv_nsec as u64 / 1_000_000,
+        _ => u64::MAX,
+    }
+}
+
+/// Is this server a standby, or still in recovery?
+pub fn is_recovering() -> bool {
+    // SAFETY: reads shared memory.
+    unsafe { pg_sys::RecoveryInProgress() }
+}
+
+/// Is it neither in single-user mode, nor being upgraded?
+pub fn is_serving() -> bool {
+    // SAFETY: copies variables of this process.
+    unsafe { pg_sys::IsUnderPostmaster && !pg_sys::IsBinaryUpgrade }
+}
+
+pub fn is_read_only() -> bool {
+    // SAFETY: copies a variable of this process.
+    unsafe { pg_sys::XactReadOnly }
+}
+
+/// Is the script of an extension running?
+pub fn is_creating_extension() -> bool {
+    // SAFETY: copies a variable of this process.
+    unsafe { pg_sys::creating_extension }
+}
+
+/// Is a query of a foreign key's trigger running?
+pub fn is_checking_foreign_key() -> bool {
+    // SAFETY: reads the state of this process.
+    unsafe { pg_sys::InNoForceRLSOperation() }
+}
+
+/// The ID of the current (sub)transaction, which gets one if it has none.
+pub fn current_xid() -> u32 {
+    // SAFETY: PostgreSQL raises an error where it can't assign one.
+    unsafe { pg_sys::GetCurrentTransactionId() }.into()
+}
+
+pub fn transaction_start() -> pg_sys::TimestampTz {
+    // SAFETY: reads a variable of this process.
+    unsafe { pg_sys::GetCurrentTransactionStartTimestamp() }
+}
+
+/// 0 if there is none.
+pub fn lock_timeout_ms() -> i32 {
+    // SAFETY: copies a setting.
+    unsafe { pg_sys::LockTimeout }
+}
+
+pub fn deadlock_timeout_ms() -> i32 {
+    // SAFETY: copies a setting.
+    unsafe { pg_sys::DeadlockTimeout }
+}
+
+/// Ends this process normally.
+pub fn exit_process() -> ! {
+    // SAFETY: PostgreSQL runs the callbacks, and doesn't return.
+    unsafe { pg_sys::proc_exit(0) }
+}
+
+/// Runs reads in a transaction that commits, so that the database's statistics show no rollback. For workers that an error ends.
+pub fn in_committed_transaction<T>(work: impl FnOnce() -> T) -> T {
+    // SAFETY: PostgreSQL raises an error if a transaction is open.
+    unsafe { pg_sys::StartTransactionCommand() };
+    let result = with_transaction_snapshot(work);
+    // SAFETY: it is open.
+    unsafe { pg_sys::CommitTransactionCommand() };
+    result
+}

@@ -30,7 +30,7 @@ const SETTINGS: [(&CStr, &CStr); 3] = [
 #[pg_guard]
 #[unsafe(no_mangle)]
 pub extern "C-unwind" fn pgaa_prefetcher_main(database: pg_sys::Datum) {
-    mesh_settings::watch_reloads();
+    pg::reloads::watch_reloads();
     let Some(membership) = PoolSlot::claim() else {
         return;
     };
@@ -38,7 +38,7 @@ pub extern "C-unwind" fn pgaa_prefetcher_main(database: pg_sys::Datum) {
     background_worker::initialise((database.value() as u32).into());
     let mut busy_at_us = now_us();
     while !membership.is_surplus() && now_us() < busy_at_us + IDLE_MAX_US {
-        mesh_settings::reload_if_asked();
+        pg::reloads::reload_if_asked();
         if run_batch(&membership) {
             busy_at_us = now_us();
         }

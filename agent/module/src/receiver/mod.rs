@@ -11,8 +11,8 @@ mod upstream;
 
 use crate::mesh::spool::Spool;
 use crate::mesh::streams::{self, Reception, StreamId};
+use crate::pg;
 use crate::pg::background_worker;
-use crate::session::mesh_settings;
 use main_loop::Receiver;
 use pgrx::{pg_guard, pg_sys};
 use std::ffi::c_int;
@@ -26,7 +26,7 @@ pub use bound::install;
 #[pg_guard]
 #[unsafe(no_mangle)]
 pub extern "C-unwind" fn pgaa_receiver_main(origin: pg_sys::Datum) {
-    mesh_settings::watch_reloads();
+    pg::reloads::watch_reloads();
     background_worker::initialise(pg_sys::InvalidOid);
     // SAFETY: the callback takes no argument.
     unsafe { pg_sys::on_shmem_exit(Some(on_exit), 0.into()) };

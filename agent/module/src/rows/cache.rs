@@ -13,7 +13,7 @@ use std::collections::HashMap;
 use std::rc::Rc;
 use std::thread::LocalKey;
 
-type Cache<T> = RefCell<HashMap<pg_sys::Oid, Option<T>>>;
+pub type Cache<T> = RefCell<HashMap<pg_sys::Oid, Option<T>>>;
 
 // Any call into PostgreSQL may run the callbacks, so none is made while one of these is borrowed.
 thread_local! {
@@ -30,8 +30,7 @@ thread_local! {
 }
 
 pub fn install() {
-    // SAFETY: the callback takes no argument, and the library is never unloaded.
-    unsafe { pg_sys::CacheRegisterRelcacheCallback(Some(on_invalidation), 0.into()) };
+    pg::on_invalidation(on_invalidation);
     pg::on_transaction(|_| forget_histories());
     pg::on_subtransaction_abort(|_| forget_histories());
 }
@@ -91,12 +90,6 @@ pub fn with_history<T>(table: pg_sys::Oid, work: impl FnOnce(&mut History) -> T)
 
 #[pg_guard]
 extern "C-unwind" fn on_invalidation(_argument: pg_sys::Datum, table: pg_sys::Oid) {
-    fn forget<T>(all: &RefCell<HashMap<pg_sys::Oid, T>>, table: pg_sys::Oid) {
-        match table {
-            pg_sys::InvalidOid => all.borrow_mut().clear(),
-            table => drop(all.borrow_mut().remove(&table)),
-        }
-    }
     super::executors::invalidate_table(table);
     // These fail only while the process exits.
     let _ = KEYS.try_with(|all| forget(all, table));
@@ -111,4 +104,12 @@ extern "C-unwind" fn on_invalidation(_argument: pg_sys::Datum, table: pg_sys::Oi
 
 fn forget_histories() {
     let _ = HISTORIES.try_with(|all| all.borrow_mut().clear());
+}
+
+/// Call it for each invalidation.
+pub fn forget<T>(all: &RefCell<HashMap<pg_sys::Oid, T>>, table: pg_sys::Oid) {
+    match table {
+        pg_sys::InvalidOid => all.borrow_mut().clear(),
+        table => drop(all.borrow_mut().remove(&table)),
+    }
 }

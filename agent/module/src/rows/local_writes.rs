@@ -13,11 +13,6 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::SeqCst};
 /// Tables share so many slots, which costs only a needless anomaly. OIDs come in regular steps, so it is a prime.
 const SLOTS: u32 = 127;
 
-unsafe extern "C-unwind" {
-    fn get_partition_ancestors(partition: Oid) -> *mut pg_sys::List;
-    static max_prepared_xacts: std::ffi::c_int;
-}
-
 /// Higher origins share the entry 0.
 const ORIGINS: usize = 32;
 
@@ -77,8 +72,7 @@ pub fn install() {
 
 /// Call it when an apply worker starts.
 pub fn begin_tracking() {
-    // SAFETY: the function takes its own lock.
-    let position = unsafe { pg_sys::GetXLogInsertRecPtr() };
+    let position = pg::wal::insert_position();
     let known_from = &WRITES.get().known_from;
     let _ = known_from.compare_exchange(0, position, SeqCst, SeqCst);
 }
@@ -109,11 +103,10 @@ pub extern "C-unwind" fn note_applied(table: &Relation) {
 /// Call it when a constraint is created. Its lock has waited for the table's writers.
 #[pg_guard]
 pub extern "C-unwind" fn note_constraint() {
-    // SAFETY: the function takes its own lock.
     WRITES
         .get()
         .constrained_at
-        .fetch_max(unsafe { pg_sys::GetXLogInsertRecPtr() }, SeqCst);
+        .fetch_max(pg::wal::insert_position(), SeqCst);
 }
 
 /// `pgaa.unchecked_writes_end(relation)`
@@ -124,7 +117,7 @@ pub extern "C-unwind" fn unchecked_writes_end(call: Call) -> pg_sys::Datum {
     let others = (0..ORIGINS)
         .filter(|entry| *entry != author || author == 0)
         .map(|entry| slot.applied[entry].load(SeqCst));
-    let local = if may_be_prepared() {
+    let local = if pg::may_have_prepared() {
         u64::MAX
     } else {
         slot.committed.load(SeqCst)
@@ -141,12 +134,6 @@ fn origin_entry() -> usize {
         .unwrap_or(0)
 }
 
-/// A prepared transaction commits in any session, even after a restart.
-fn may_be_prepared() -> bool {
-    // SAFETY: copies a setting.
-    unsafe { max_prepared_xacts > 0 }
-}
-
 /// Call it when a replicated change truncates a table, or removes a key that rows may refer to.
 #[pg_guard]
 pub extern "C-unwind" fn note_removal(table: Oid) {
@@ -157,15 +144,7 @@ pub extern "C-unwind" fn note_removal(table: Oid) {
         return;
     }
     // A foreign key refers to the partitioned table.
-    // SAFETY: a catalog lookup, whose result is a new list of OIDs.
-    let parents = unsafe {
-        let look_up = || pg_sys::ffi::pg_guard_ffi_boundary(|| get_partition_ancestors(table));
-        pg::list_oids(
-            pg_sys::get_rel_relispartition(table)
-                .then(look_up)
-                .unwrap_or_default(),
-        )
-    };
+    let parents = pg::partition_ancestors(table).into_iter();
     REMOVED.set((
         table,
         parents.fold(known | table_bit(table), |all, it| all | table_bit(it)),
@@ -180,7 +159,7 @@ pub fn check_removals(seen: impl FnOnce() -> Option<u64>) {
         // In this order: a commit stores its position before it stops counting.
         let is_seen =
             |it: &Slot| it.committing.load(SeqCst) == 0 && it.committed.load(SeqCst) <= seen;
-        !may_be_prepared()
+        !pg::may_have_prepared()
             && seen >= WRITES.get().known_from.load(SeqCst)
             && slots_in(removed).all(is_seen)
     };
@@ -208,8 +187,8 @@ fn on_transaction(event: XactEvent::Type) {
         slots_in(written).for_each(|slot| _ = slot.committing.fetch_add(1, SeqCst));
         return;
     }
-    // SAFETY: copies a variable of this process. After an abort it is that of an earlier commit.
-    let end = unsafe { pg_sys::XactLastCommitEnd };
+    // After an abort it is that of an earlier commit.
+    let end = pg::wal::last_commit_end();
     for slot in slots_in(APPLIED.replace((Oid::INVALID, 0)).1) {
         slot.applied[origin_entry()].fetch_max(end, SeqCst);
     }

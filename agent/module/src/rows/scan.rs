@@ -75,6 +75,24 @@ impl Access {
         }
     }
 
+    /// The places of the versions that are live, or that a running transaction is writing or replacing.
+    pub fn dirty_versions(mut self, table: &Table) -> Vec<pg_sys::ItemPointerData> {
+        let mut snapshot = pg_sys::SnapshotData {
+            snapshot_type: pg_sys::SnapshotType::SNAPSHOT_DIRTY,
+            ..Default::default()
+        };
+        // SAFETY: the keys were made for the index, and the snapshot outlives the scan. Its rows are valid.
+        unsafe {
+            let mut scan = Scan::new(
+                table.relation,
+                &raw mut snapshot,
+                self.index,
+                &mut self.keys,
+            );
+            std::iter::from_fn(|| Some((*scan.next_row()?.tuple()).t_self)).collect()
+        }
+    }
+
     /// See [`find_by_any`].
     pub fn find(self, table: &Table, accepts: impl FnMut(Row) -> bool) -> Option<TupleId> {
         find_by_any(&mut [self], table, accepts)

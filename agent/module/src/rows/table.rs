@@ -5,7 +5,7 @@ use super::message::RowText;
 use super::shape;
 use crate::mesh::own_table;
 use crate::pg::{self, Executor, Relation, Row};
-use pgrx::pg_sys;
+use pgrx::{IntoDatum, pg_sys};
 use std::ffi::{CStr, CString};
 use std::ptr::null_mut;
 use std::rc::Rc;
@@ -228,6 +228,20 @@ impl Column {
                 }
             }
         })
+    }
+
+    /// The inverse of [`Column::image`]. `None` if the bytes have the wrong length.
+    pub fn parse_image(&self, bytes: &[u8]) -> Option<pg_sys::Datum> {
+        match self.length {
+            None => Some(usize::from_ne_bytes(bytes.try_into().ok()?).into()),
+            Some(-1) => bytes.into_datum(),
+            // SAFETY: copies so many bytes to a new allocation.
+            Some(length) => (usize::try_from(length) == Ok(bytes.len())).then(|| unsafe {
+                let copy = pg_sys::palloc(bytes.len());
+                copy.cast::<u8>().copy_from(bytes.as_ptr(), bytes.len());
+                copy.into()
+            }),
+        }
     }
 
     /// Have both the same bytes? Fetches no large value that an update has left alone.

@@ -4,6 +4,7 @@
 //! apply worker.
 
 use crate::mesh::wire::PAYLOAD;
+use crate::pg::client::{Methods, PqCommMethods};
 use std::cell::Cell;
 use std::ffi::{c_char, c_int};
 
@@ -14,22 +15,6 @@ const BATCH_BYTES: usize = 8000;
 
 /// The header size of a `CopyData` message.
 const HEADER_BYTES: usize = 5;
-
-/// `PQcommMethods` of `libpq/libpq.h`.
-#[repr(C)]
-#[derive(Clone, Copy)]
-pub struct Methods {
-    pub comm_reset: unsafe extern "C-unwind" fn(),
-    pub flush: unsafe extern "C-unwind" fn() -> c_int,
-    pub flush_if_writable: unsafe extern "C-unwind" fn() -> c_int,
-    pub is_send_pending: unsafe extern "C-unwind" fn() -> bool,
-    pub putmessage: unsafe extern "C-unwind" fn(c_char, *const c_char, usize) -> c_int,
-    pub putmessage_noblock: unsafe extern "C-unwind" fn(c_char, *const c_char, usize),
-}
-
-unsafe extern "C" {
-    pub static mut PqCommMethods: *const Methods;
-}
 
 static mut SOCKET: *const Methods = std::ptr::null();
 

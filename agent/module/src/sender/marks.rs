@@ -1,6 +1,5 @@
 //! Begins each transaction of a stream with a mark, and announces what the subscriber must have before a keepalive.
 
-use super::batch::{Methods, PqCommMethods};
 use super::keepalives::Keepalives;
 use super::ledger::Ledger;
 use super::{running, shutdown};
@@ -8,6 +7,7 @@ use crate::mesh::confirm::{self, Confirm};
 use crate::mesh::mark::Mark;
 use crate::mesh::record::CommitRecord;
 use crate::mesh::wire::{self, ConfirmationLevel, PAYLOAD, Running};
+use crate::pg::client::{Methods, PqCommMethods};
 use pgrx::{pg_guard, pg_sys};
 use std::cell::{Cell, RefCell};
 use std::ffi::c_char;

@@ -6,8 +6,8 @@
 //! A receiver whose spool is full neither confirms nor times out. Nor does a consumer that answers but confirms nothing. Ending their
 //! senders loses nothing, because their slots retain the changes that they lack.
 
-use super::batch::{Methods, PqCommMethods};
 use crate::mesh::flow::now_us;
+use crate::pg::client::{Methods, PqCommMethods};
 use pgrx::pg_sys;
 use std::cell::Cell;
 use std::ffi::c_int;

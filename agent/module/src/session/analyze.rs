@@ -18,8 +18,7 @@ pub extern "C-unwind" fn note_statement(statement: Tree, is_top_level: bool) {
     let analyzes = !vacuum.is_vacuumcmd
         || options
             .any(|(name, it)| name == b"analyze" && unsafe { pg_sys::defGetBoolean(it.edit()) });
-    // SAFETY: copies a variable of this process.
-    let is_read_only = unsafe { pg_sys::XactReadOnly };
+    let is_read_only = pg::is_read_only();
     if !analyzes
         || is_read_only
         || scope::is_mesh_process()

@@ -55,6 +55,7 @@ thread_local! {
 }
 
 pub fn install() {
+    large_objects::install();
     replace_builtins(&WRAPPERS);
 }
 

@@ -1,12 +1,12 @@
 //! Warns the creator of a database that the mesh doesn't replicate the new database.
 
-use crate::session::mesh_settings;
+use crate::mesh::scope;
 use pgrx::prelude::*;
 
 /// Call it after `CREATE DATABASE`.
 #[pg_guard]
 pub extern "C-unwind" fn warn_unreplicated() {
-    if !mesh_settings::is_mesh_connection() && !crate::mesh::scope::is_mesh_process() {
+    if !scope::is_mesh_connection() && !crate::mesh::scope::is_mesh_process() {
         ereport!(
             WARNING,
             PgSqlErrorCode::ERRCODE_WARNING,

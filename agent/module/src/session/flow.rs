@@ -81,10 +81,8 @@ fn on_transaction(event: XactEvent::Type) {
 fn log_commit(kind: u64, records: u64) {
     let shared = flow::shared_state();
     let logged = shared.logged_commit(shared.commits.fetch_add(1, Relaxed));
-    // SAFETY: copies a variable of this process. After `COMMIT PREPARED` it is this commit's too.
-    logged
-        .end
-        .store(unsafe { pg_sys::XactLastCommitEnd }, Relaxed);
+    // After `COMMIT PREPARED` it is this commit's too.
+    logged.end.store(pg::wal::last_commit_end(), Relaxed);
     logged.kind.store(kind, Relaxed);
     logged.records.store(records, Relaxed);
     shared.records.fetch_add(records, Relaxed);

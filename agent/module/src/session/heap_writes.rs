@@ -1,28 +1,42 @@
-//! Wraps the functions that write a row to a table, to know what a transaction writes, and so that a large job holds up no
-//! stream: see `docs/design/spool.md`.
+//! Wraps the heap's functions that write or lock a row. So [locks hold across nodes](crate::locks), the module knows what a
+//! transaction writes, and a large job holds up no stream: see `docs/design/spool.md`.
 
 use super::job_pace::keep_pace;
+use crate::locks::acquire::{self, Wanted};
+use crate::locks::moves;
 use crate::mesh::{flow, worker};
 use crate::pg::{self, patch};
 use crate::rows::local_writes;
-use pgrx::pg_sys::{self, CommandId, Relation, TM_Result};
+use pgrx::pg_sys::{
+    self, CommandId, ItemPointer, LockTupleMode, LockWaitPolicy, Relation, TM_FailureData,
+    TM_Result, TupleTableSlot,
+};
 use std::ffi::{c_int, c_void};
+use std::ptr::null_mut;
 use std::sync::atomic::Ordering::Relaxed;
 
 /// An argument that is only passed on.
 type Pointer = *mut c_void;
 
-/// Replaces an entry of the heap's access method with a function that runs a block first.
+/// Replaces an entry of the heap's access method with a function that runs a block first. Another block may change the result.
 macro_rules! wrap {
-    ($entry:ident($table:ident: Relation, $($name:ident: $kind:ty),*) $(-> $result:ty)? { $($first:tt)* }) => {{
+    (
+        $entry:ident($table:ident: Relation, $($name:ident: $kind:ty),*) $(-> $result:ty)? { $($first:tt)* }
+        $(then |$outcome:ident| $last:block)?
+    ) => {{
         type Entry = Option<unsafe extern "C-unwind" fn(Relation, $($kind),*) $(-> $result)?>;
         static mut NEXT: Entry = None;
-        unsafe extern "C-unwind" fn wrapper($table: Relation, $($name: $kind),*) $(-> $result)? {
+        unsafe extern "C-unwind" fn wrapper(table: Relation, $($name: $kind),*) $(-> $result)? {
             // SAFETY: the caller has opened the table.
-            before_write(unsafe { pg::Relation::from_ptr($table) });
+            let $table = unsafe { pg::Relation::from_ptr(table) };
             $($first)*
             // SAFETY: passes the call on. This frame owns nothing, so an error may jump over it.
-            unsafe { NEXT.unwrap_unchecked()($table, $($name),*) }
+            let next = || unsafe { NEXT.unwrap_unchecked()(table, $($name),*) };
+            $(let next = || {
+                let $outcome = next();
+                $last
+            };)?
+            next()
         }
         // SAFETY: runs once, in the postmaster's only thread. The heap has all entries, with these signatures.
         unsafe {
@@ -36,22 +50,68 @@ macro_rules! wrap {
 pub fn install() {
     let outcomes = [
         wrap!(tuple_insert(table: Relation, row: Pointer, command: CommandId, options: c_int, bulk: Pointer) {
-            // SAFETY: the caller has opened the table.
-            let options = options | rewrite_options(unsafe { &*(*table).rd_rel });
+            before_insert(table);
+            let options = options | rewrite_options(table.class());
         }),
-        wrap!(tuple_insert_speculative(table: Relation, row: Pointer, command: CommandId, options: c_int, bulk: Pointer, token: u32) {}),
-        wrap!(multi_insert(table: Relation, rows: Pointer, count: c_int, command: CommandId, options: c_int, bulk: Pointer) {}),
+        wrap!(tuple_insert_speculative(table: Relation, row: Pointer, command: CommandId, options: c_int, bulk: Pointer, token: u32) {
+            before_insert(table);
+        }),
+        wrap!(multi_insert(table: Relation, rows: Pointer, count: c_int, command: CommandId, options: c_int, bulk: Pointer) {
+            before_insert(table);
+        }),
         wrap!(tuple_update(
-            table: Relation, place: Pointer, row: Pointer, command: CommandId, snapshot: Pointer, crosscheck: Pointer, waits: bool,
-            failure: Pointer, lock: Pointer, indexes: Pointer
-        ) -> TM_Result::Type {}),
+            table: Relation, place: ItemPointer, row: *mut TupleTableSlot, command: CommandId, snapshot: Pointer, crosscheck: Pointer,
+            waits: bool, failure: Pointer, lock: Pointer, indexes: Pointer
+        ) -> TM_Result::Type {
+            before_write(table);
+            // SAFETY: the caller passes a place.
+            acquire::enter(table, &Wanted::write(unsafe { *place }, row));
+        } then |outcome| {
+            acquire::leave();
+            outcome
+        }),
         wrap!(tuple_delete(
-            table: Relation, place: Pointer, command: CommandId, snapshot: Pointer, crosscheck: Pointer, waits: bool, failure: Pointer,
+            table: Relation, place: ItemPointer, command: CommandId, snapshot: Pointer, crosscheck: Pointer, waits: bool, failure: Pointer,
             moves: bool
-        ) -> TM_Result::Type {}),
+        ) -> TM_Result::Type {
+            before_write(table);
+            if worker::applies_for_mesh() {
+                moves::note_delete(table);
+            }
+            // SAFETY: the caller passes a place.
+            acquire::enter(table, &Wanted::write(unsafe { *place }, null_mut()));
+        } then |outcome| {
+            acquire::leave();
+            outcome
+        }),
+        wrap!(tuple_lock(
+            table: Relation, place: ItemPointer, snapshot: Pointer, row: Pointer, command: CommandId, mode: LockTupleMode::Type,
+            policy: LockWaitPolicy::Type, flags: u8, failure: *mut TM_FailureData
+        ) -> TM_Result::Type {
+            let follows = u32::from(flags) & pg_sys::TUPLE_LOCK_FLAG_FIND_LAST_VERSION != 0;
+            // SAFETY: the caller passes a place. The heap changes it when it follows updates.
+            let wanted = || Wanted { place: unsafe { *place }, mode, policy, follows, retries: !follows, replacement: null_mut() };
+            if !acquire::enter(table, &wanted()) {
+                return TM_Result::TM_WouldBlock;
+            }
+        } then |outcome| {
+            // SAFETY: the heap has set this field.
+            let is_skipped = outcome == TM_Result::TM_Ok && unsafe { (*failure).traversed } && !acquire::confirm(table, &wanted());
+            acquire::leave();
+            if is_skipped { TM_Result::TM_WouldBlock } else { outcome }
+        }),
     ];
     if let Some(error) = outcomes.into_iter().find_map(Result::err) {
         pgrx::error!("pgaa's server module doesn't support this build of PostgreSQL: {error}");
+    }
+}
+
+fn before_insert(table: &pg::Relation) {
+    before_write(table);
+    if worker::applies_for_mesh() {
+        moves::note_insert(table);
+    } else {
+        acquire::before_insert(table);
     }
 }
 

@@ -4,6 +4,7 @@
 //! The wrappers own nothing, so an error may jump over them. All of these functions are strict.
 
 use super::builtins::Function;
+use crate::locks::acquire;
 use crate::mesh::own_function::{call_with, find_own_function};
 use crate::mesh::{own_table, scope};
 use crate::pg::scratch::Scratch;
@@ -11,7 +12,7 @@ use crate::pg::tree::{Node, Tree};
 use crate::pg::{self, Call};
 use pgrx::pg_guard;
 use pgrx::pg_sys::{self, Datum, ObjectAccessType, ObjectType::OBJECT_LARGEOBJECT, Oid};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Three pages of a large object. A message with these fits into one page of its table.
@@ -30,6 +31,8 @@ const WRITE: u8 = b'w';
 thread_local! {
     /// By descriptor. PostgreSQL refuses one that is closed, so its entry can stay.
     static OPENED: RefCell<BTreeMap<i32, Datum>> = const { RefCell::new(BTreeMap::new()) };
+    /// The object that the current transaction has created last; or 0.
+    static LAST_CREATED: Cell<u32> = const { Cell::new(0) };
     /// The objects whose owner the running statement has changed.
     static ALTERED: RefCell<BTreeSet<u32>> = const { RefCell::new(BTreeSet::new()) };
 }
@@ -62,6 +65,17 @@ unsafe extern "C-unwind" {
     ) -> Datum;
     fn GetNewObjectId() -> u32;
     fn LargeObjectExists(object: u32) -> bool;
+}
+
+pub fn install() {
+    pg::on_transaction(|_| LAST_CREATED.set(0));
+}
+
+/// No other node knows an object that is new.
+fn lock_object(object: Datum) {
+    if object.value() as u32 != LAST_CREATED.get() {
+        acquire::lock_large_object(object.value() as u32);
+    }
 }
 
 /// `lo_creat(mode)`
@@ -118,6 +132,7 @@ pub unsafe extern "C-unwind" fn lo_open(call: Call) -> Datum {
 pub unsafe extern "C-unwind" fn lo_write(call: Call) -> Datum {
     // SAFETY: passes the call on, and its descriptor.
     unsafe {
+        lock_object(opened_object(call));
         let written = be_lowrite(call);
         let end = DirectFunctionCall1Coll(be_lo_tell64, Oid::INVALID, call.value(0));
         send_data(
@@ -133,6 +148,7 @@ pub unsafe extern "C-unwind" fn lo_write(call: Call) -> Datum {
 pub unsafe extern "C-unwind" fn lo_put(call: Call) -> Datum {
     // SAFETY: passes the call on.
     unsafe {
+        lock_object(call.value(0));
         let result = be_lo_put(call);
         send_data(call.value(0), call.value(1).value(), call.value(2));
         result
@@ -141,6 +157,7 @@ pub unsafe extern "C-unwind" fn lo_put(call: Call) -> Datum {
 
 /// `lo_truncate(descriptor, length)`
 pub unsafe extern "C-unwind" fn lo_truncate(call: Call) -> Datum {
+    lock_object(opened_object(call));
     // SAFETY: passes the call on.
     let result = unsafe { be_lo_truncate(call) };
     send_length(opened_object(call), call.value(1).value() as u32 as usize);
@@ -149,6 +166,7 @@ pub unsafe extern "C-unwind" fn lo_truncate(call: Call) -> Datum {
 
 /// `lo_truncate64(descriptor, length)`
 pub unsafe extern "C-unwind" fn lo_truncate64(call: Call) -> Datum {
+    lock_object(opened_object(call));
     // SAFETY: passes the call on.
     let result = unsafe { be_lo_truncate64(call) };
     send_length(opened_object(call), call.value(1).value());
@@ -164,8 +182,7 @@ fn opened_object(call: Call) -> Datum {
 /// The OID that was asked for, or a free one of this node. 0 leaves the choice to PostgreSQL.
 #[pg_guard]
 extern "C-unwind" fn choose_oid(wanted: Datum) -> Datum {
-    // SAFETY: reads the state of the server.
-    let is_open = wanted.value() as u32 == 0 && !unsafe { pg_sys::RecoveryInProgress() };
+    let is_open = wanted.value() as u32 == 0 && !pg::is_recovering();
     let Some(ordinal) = is_open
         .then(|| own_table::read_local_column(c"ordinal"))
         .flatten()
@@ -192,8 +209,8 @@ extern "C-unwind" fn choose_oid(wanted: Datum) -> Datum {
 
 /// Tells `pgaa.note_large_object()` of an application's change. Returns whether the object is replicated.
 fn note_change(object: Datum, action: u8) -> bool {
-    // SAFETY: a variable of this process. Every node runs an extension's script itself.
-    if scope::is_mesh_process() || unsafe { pg_sys::creating_extension } {
+    // Every node runs an extension's script itself.
+    if scope::is_mesh_process() || pg::is_creating_extension() {
         return false;
     }
     let mut scratch = Scratch::new(c"pgaa large object");
@@ -299,9 +316,11 @@ extern "C-unwind" fn send_length(object: Datum, length: usize) {
 pub extern "C-unwind" fn note_access(access: ObjectAccessType::Type, object: Oid) {
     match access {
         ObjectAccessType::OAT_POST_CREATE => {
+            LAST_CREATED.set(object.to_u32());
             note_change(object.into(), CREATE);
         }
         ObjectAccessType::OAT_DROP => {
+            lock_object(object.into());
             note_change(object.into(), UNLINK);
         }
         ObjectAccessType::OAT_POST_ALTER => {

@@ -4,11 +4,10 @@
 
 use crate::mesh::{origin, scope, worker};
 use crate::pg::{self, copy_bytes, parameters};
-use crate::sender;
+use crate::{locks, sender};
 use pgrx::pg_sys::{self, GucContext, GucSource};
 use std::cell::Cell;
-use std::ffi::{CStr, c_int};
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::ffi::CStr;
 
 /// Users' constraints, indexes and schema changes may rely on these, and on custom settings.
 const KEPT: [&[u8]; 4] = [
@@ -55,9 +54,6 @@ const PINNED_EVERYWHERE: &[(&CStr, &CStr)] = &[
     (c"transaction_timeout", c"0"),
 ];
 
-/// At first too, because a signal may have come before its handler.
-static IS_RELOAD_PENDING: AtomicBool = AtomicBool::new(true);
-
 thread_local! {
     static IS_CONNECTED: Cell<bool> = const { Cell::new(false) };
 }
@@ -102,47 +98,17 @@ fn on_transaction(event: pg_sys::XactEvent::Type) {
     }
 }
 
-/// Makes an apply worker reload its settings after `SIGHUP`.
-///
-/// This avoids a defect of pglogical: its workers ignore that signal, and would keep the write mode with which they started.
-pub fn watch_reloads() {
-    extern "C" fn on_signal(_signal: c_int) {
-        IS_RELOAD_PENDING.store(true, Relaxed);
-    }
-    // SAFETY: the handler only sets a flag.
-    unsafe { libc::signal(libc::SIGHUP, on_signal as extern "C" fn(c_int) as usize) };
-}
-
-/// Call it between two transactions.
-pub fn reload_if_asked() {
-    if IS_RELOAD_PENDING.swap(false, Relaxed) {
-        // SAFETY: as any process does after SIGHUP.
-        unsafe { pg_sys::ProcessConfigFile(GucContext::PGC_SIGHUP) }
-    }
-}
-
 fn is_mesh_worker() -> bool {
-    worker::entry_point().is_some_and(|name| name.starts_with(b"pglogical_"))
-        && pg::database_oid() != pg_sys::InvalidOid
+    worker::entry_point().is_some_and(|name| {
+        name.starts_with(b"pglogical_") || name == locks::worker::ENTRY_POINT.as_bytes()
+    }) && pg::database_oid() != pg_sys::InvalidOid
         && worker::own_schema() != pg_sys::InvalidOid
 }
 
 fn is_mesh_sender() -> bool {
     // SAFETY: copies a variable of this process.
     let is_sender = unsafe { pg_sys::am_db_walsender };
-    is_sender && is_mesh_connection()
-}
-
-/// Our connection strings set `pgaa.replicate_schema`. Needs a transaction.
-pub fn is_mesh_connection() -> bool {
-    let is_ours = |parameter: &*mut pg_sys::config_generic| {
-        // SAFETY: no library is loaded meanwhile.
-        unsafe {
-            (**parameter).source == GucSource::PGC_S_CLIENT
-                && copy_bytes((**parameter).name) == b"pgaa.replicate_schema"
-        }
-    };
-    pg::runs_as_superuser() && parameters::all().iter().any(is_ours)
+    is_sender && scope::is_mesh_connection()
 }
 
 /// A reload gives a parameter that is marked as read from a file the file's value, or else its default.

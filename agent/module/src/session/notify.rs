@@ -7,7 +7,7 @@ use crate::pg::scratch::Scratch;
 use crate::pg::tree::{Node, Tree};
 use crate::pg::{self, Call, text_datum};
 use pgrx::pg_guard;
-use pgrx::pg_sys::{self, Datum, SubTransactionId, XactEvent};
+use pgrx::pg_sys::{Datum, SubTransactionId, XactEvent};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::ffi::{CStr, CString};
@@ -69,8 +69,7 @@ pub extern "C-unwind" fn note_statement(statement: Tree) {
 
 /// Every node runs a replica trigger, a replicated statement or an extension's script itself.
 fn note_notification(parts: [Option<&CStr>; 2]) {
-    // SAFETY: copies a variable of this process.
-    if scope::is_mesh_process() || unsafe { pg_sys::creating_extension } {
+    if scope::is_mesh_process() || pg::is_creating_extension() {
         return;
     }
     let notification = Rc::new(parts.map(|part| part.unwrap_or_default().to_owned()));

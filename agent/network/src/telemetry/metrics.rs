@@ -12,6 +12,7 @@ use pgaa_core::cluster::record::EdgeState;
 use pgaa_core::cluster::state::NodeState;
 use pgaa_core::finding::{FindingCode, Health};
 use pgaa_core::ids::NodeId;
+use pgaa_core::replication::locks::{LockPeer, LocksReport};
 use pgaa_core::status::{EdgeRow, StatusReport};
 use registry::{Labels, Scrape, to_labels};
 use std::collections::BTreeMap;
@@ -105,6 +106,40 @@ fn node_metrics(text: &mut Scrape, report: &StatusReport, loop_age_ms: u64) {
     }
 }
 
+fn lock_metrics(text: &mut Scrape, locks: &LocksReport) {
+    text.plain(
+        "lock_waits",
+        "The sessions that wait for a row across the nodes.",
+        locks.waiting as f64,
+    );
+    text.counter(
+        "lock_requests",
+        "The requests for the locks of other nodes' rows.",
+        locks.requests as f64,
+    );
+    text.counter(
+        "lock_wait_seconds",
+        "The time that sessions have waited for rows across the nodes.",
+        locks.wait_ms as f64 / 1e3,
+    );
+    text.counter(
+        "lock_deadlocks",
+        "The transactions that have failed in a deadlock between nodes.",
+        locks.deadlocks as f64,
+    );
+    let present = |peer: &LockPeer| {
+        (
+            to_labels(&[("member", &peer.node)]),
+            flag_value(peer.state == "present"),
+        )
+    };
+    text.metric(
+        "lock_peer_present",
+        "Do row locks hold between this node and the member?",
+        &locks.peers.iter().map(present).collect::<Vec<_>>(),
+    );
+}
+
 /// The metrics that matter to applications, beside the node's state.
 fn serving_metrics(text: &mut Scrape, report: &StatusReport) {
     let home = report.home.mesh == Some(report.answered_by.node);
@@ -119,6 +154,9 @@ fn serving_metrics(text: &mut Scrape, report: &StatusReport) {
         "The mean delay of a writing commit in the last second, and the member that is too slow.",
         &[(cause, report.flow.delay_us as f64 / 1e6)],
     );
+    if let Some(locks) = &report.locks {
+        lock_metrics(text, locks);
+    }
     let Some(durability) = &report.durability else {
         return;
     };

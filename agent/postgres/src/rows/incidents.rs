@@ -44,6 +44,9 @@ pub struct Incident {
     /// The changes of a withdrawn commit.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub changes: Vec<WithdrawnChange>,
+    /// The first versions that have lost a conflict, as far as this node has met them. A delete has only its key.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub lost_rows: Vec<RowValues>,
 }
 
 /// An insert has no old row, a delete no new one, and `TRUNCATE` neither.
@@ -98,6 +101,7 @@ impl Rows {
             merged: count("merged")?,
             counter: count("counter")?,
             restored: count("restored")?,
+            conflict: count("conflict")?,
         };
         Ok((counts, column(sql.name, &row, "has_outbox")?))
     }

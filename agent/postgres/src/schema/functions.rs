@@ -23,6 +23,7 @@ const FILES: &[Sql] = files![
     "order/streams",
     "order/positions",
     "order/receivers",
+    "locks/row_locks",
     "repack/work_objects",
     "repack/row_times",
     "keys/key_index",

@@ -111,6 +111,8 @@ pub enum Command {
     Doctor(super::doctor::DoctorArgs),
     /// Show the replication lag between each pair of nodes
     Topology(OutputArg),
+    /// Show who waits for rows of other nodes, and the tables whose rows travel most
+    Locks(OutputArg),
     /// Show how far the nodes' clocks differ, and their time sources
     Clock(OutputArg),
     /// Show this node's event log

@@ -223,6 +223,9 @@ impl Node {
             self.socket_directory().display()
         );
         self.amend("postgresql.conf", &settings)?;
+        if !crate::row_locks::are_on() {
+            self.amend("postgresql.conf", "pgaa.row_locks = off")?;
+        }
         let line = format!(
             "host all {APPLICATION},{} 10.77.0.0/24 trust\n",
             SITE_ROLES.join(",")

@@ -23,6 +23,7 @@ fn concurrently(cluster: &Cluster, on_a: &str, on_b: &str) -> Result<()> {
 fn await_incidents(cluster: &Cluster, [removed, undone, orphan, split]: [u64; 4]) -> Result<()> {
     let expected = IncidentCounts {
         restored: 0,
+        conflict: 0,
         counter: 0,
         removed,
         undone,

@@ -75,11 +75,7 @@ fn faults_of_the_streams_are_named() {
         world.memory.unreached = [2, 3].map(|n| (node(n), (Lsn(1), Mono(0)))).into();
     });
     assert_finding((Degraded, "edge_slow", "from n2 are received"), |world| {
-        world
-            .postgres_mut()
-            .heartbeats
-            .values_mut()
-            .for_each(|it| it.seen_at = Mono(0));
+        world.subscription_mut(2).worker = false;
         let receiver = &mut world.subscription_mut(2).order.receiver;
         (receiver.runs, receiver.has_backlog, receiver.unread_bytes) = (true, true, 1 << 20);
         (receiver.silent_for, receiver.received) = (Some(Duration::ZERO), Lsn(9));

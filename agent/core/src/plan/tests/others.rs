@@ -41,6 +41,7 @@ fn status(world: &World) -> StatusReport {
         home: Default::default(),
         durability: None,
         flow: crate::replication::flow::FlowReport::default(),
+        locks: None,
     };
     world.with_inputs(|inputs| build_report(inputs, &make_plan(inputs), around))
 }

@@ -76,6 +76,7 @@ fn incident_summary(incident: &Incident) -> String {
         ),
         "restored" => "lacked rows on some nodes, which have got them back because no delete of them is known. pgaa.repairs on those \
                        nodes lists them with the rule 'deletes unknown'; delete any that should be gone".to_owned(),
+        "conflict" => "has lost writes: nodes that could not ask each other have written the same rows, and the later writes won".to_owned(),
         "removed" => format!("was removed: ({other}) has its unique value"),
         "undone" => format!("lost an update: ({other}) has the unique value"),
         "orphan" => format!("refers to a row of {other_table} that doesn't exist"),
@@ -198,6 +199,18 @@ async fn show_incident(node: &RowsContext, incident: &Incident) -> anyhow::Resul
                     .map(|(column, value)| format!("  {column} = {}", json!(value))),
             );
         }
+    }
+    if !incident.lost_rows.is_empty() {
+        lines.push("\nThe first versions that lost:".to_owned());
+        lines.extend(
+            incident
+                .lost_rows
+                .iter()
+                .map(|row| format!("  {}", json!(row))),
+        );
+        lines.push(
+            "pgaa.conflict_history has all of them, each beside the version that won.".to_owned(),
+        );
     }
     if !incident.changes.is_empty() {
         lines.push(

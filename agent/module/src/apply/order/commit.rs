@@ -81,8 +81,7 @@ fn on_locks_released(is_commit: bool) {
         return;
     }
     if let Some(origin) = transaction::try_with(|current| current.committing.take()) {
-        // SAFETY: copies a variable of this process.
-        let end = unsafe { pg_sys::XactLastCommitEnd };
+        let end = pg::wal::last_commit_end();
         progress::end_commit(origin, if is_commit { end } else { 0 });
     }
     if let Some(provider) = receive::current_provider() {

@@ -7,6 +7,7 @@ use crate::mesh::mark::Node;
 use crate::mesh::origins::{self, Origin};
 use crate::mesh::termination::is_terminated;
 use crate::mesh::{progress, streams};
+use crate::pg;
 use pgrx::pg_sys;
 
 /// How often a waiting worker checks whether it has to end, and whether it still subscribes to the awaited node.
@@ -44,8 +45,7 @@ fn restart_if_lost(node: Node, position: u64) {
             .and_then(|id| streams::with_stream(id, report)?)
             .is_some()
     {
-        // SAFETY: no transaction is open.
-        unsafe { pg_sys::proc_exit(0) };
+        pg::exit_process();
     }
 }
 
@@ -81,8 +81,7 @@ pub fn until_applied_or(node: Node, position: u64, mut is_done: impl FnMut(Origi
 /// Returns whether the position is visible.
 fn sleep_until_visible(origin: Origin, position: u64) -> bool {
     if is_terminated() {
-        // SAFETY: no transaction is open.
-        unsafe { pg_sys::proc_exit(0) };
+        pg::exit_process();
     }
     progress::await_visible(origin.number, position, CHECK_MS)
 }

@@ -10,6 +10,7 @@ use super::merge::{self, Merger};
 use super::refusal::Reason;
 use super::transaction::{self, Change};
 use super::{arrival, conflicts};
+use crate::locks;
 use crate::mesh::rule::{Action, Commit};
 use crate::mesh::worker;
 use crate::pg::scratch::Scratch;
@@ -191,6 +192,9 @@ impl<'a> Writer<'a> {
             let action = new.map_or(Action::Delete, |_| Action::Update);
             let new_key = new.and_then(|new| Access::by_key(table, new));
             let is_taken = new_key.is_some_and(|key| key.find(table, |_| true).is_some());
+            if new.is_some() {
+                locks::conflicts::note_conflict(table.relation);
+            }
             conflicts::note_missing(action, table.form(new.unwrap_or(old), None), is_taken);
             return Outcome::Settled;
         };

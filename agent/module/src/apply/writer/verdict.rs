@@ -3,6 +3,7 @@
 use crate::apply::conflicts::{self, RowConflict};
 use crate::apply::order::{self, Knowledge};
 use crate::apply::{merge, transaction};
+use crate::locks;
 use crate::mesh::rule::{self, Action, Age, Commit, Verdict};
 use crate::mesh::{anomalies, worker};
 use crate::pg::{Call, Row};
@@ -46,6 +47,8 @@ pub fn resolve_and_record(local: Row, remote: Option<Row>, index: Option<&[u8]>)
     // The local row is of a late commit, which will be undone. The row check would spread it before that.
     if verdict.concurrent == Some(true) && replaces_late(local) {
         (verdict.applies, verdict.is_queued, collides) = (true, false, false);
+    } else if verdict.concurrent == Some(true) && !collides {
+        locks::conflicts::note_conflict(local.table());
     }
     if local.table().is_referenced() && remote.is_none_or(|remote| local.differs_in_key(remote)) {
         local_writes::note_removal(local.table().oid());

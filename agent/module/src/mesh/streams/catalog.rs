@@ -142,9 +142,7 @@ pub extern "C-unwind" fn list_receivers(call: Call) -> pg_sys::Datum {
     pg::require_superuser();
     let is_here = |stream: &&Stream| stream.id.database == pg::database_oid().to_u32();
     let read = || with_all(|all| all.iter().filter(is_here).copied().collect::<Vec<_>>());
-    // SAFETY: reads shared memory.
-    if (call.value(0).value() != 0 || read().is_empty()) && !unsafe { pg_sys::RecoveryInProgress() }
-    {
+    if (call.value(0).value() != 0 || read().is_empty()) && !pg::is_recovering() {
         refresh_streams();
     }
     json::datum(&json::object(

@@ -34,11 +34,14 @@ impl<T: Copy + Default, const N: usize> Inline<T, N> {
     /// Empty if there are too many.
     pub fn new(values: &[T]) -> Self {
         let mut inline = Self::default();
-        if let Some(room) = inline.1.get_mut(..values.len()) {
-            room.copy_from_slice(values);
-            inline.0 = values.len();
-        }
+        inline.set(values);
         inline
+    }
+
+    /// Empties it if there are too many.
+    pub fn set(&mut self, values: &[T]) {
+        self.0 = if values.len() <= N { values.len() } else { 0 };
+        self.1[..self.0].copy_from_slice(&values[..self.0]);
     }
 
     pub fn get(&self) -> &[T] {

@@ -15,8 +15,8 @@ use crate::mesh::spool::{Cursor, Spool};
 use crate::mesh::streams::{self, Inline, Reception, Stream, StreamId};
 use crate::mesh::wire::{self, ConfirmationLevel};
 use crate::mesh::{heap, progress};
+use crate::pg;
 use crate::pg::sockets::{self, READABLE, WRITABLE, Waiter};
-use crate::session::mesh_settings;
 use std::io::{self, ErrorKind};
 use std::os::fd::AsRawFd;
 use std::os::unix::net::UnixListener;
@@ -94,7 +94,7 @@ impl Receiver {
         let mut is_called = false;
         loop {
             pgrx::check_for_interrupts!();
-            mesh_settings::reload_if_asked();
+            pg::reloads::reload_if_asked();
             let now = now_us();
             let Some(stream) = streams::with_stream(self.id, |it| Stream {
                 lost_cause: it.lost_cause.take(),

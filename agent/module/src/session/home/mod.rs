@@ -8,11 +8,12 @@ pub mod roles;
 mod session;
 pub mod ties;
 
+pub use crate::mesh::scope::has_one_writer;
 pub use functions::fence_function;
 pub use lease::MESH;
-pub use roles::has_one_writer;
 pub use session::{acknowledge_commit, fence_utility, fence_writes, require_home, with_home_hint};
 
+use crate::pg::boot_time_ms;
 use lease::Lease;
 use pgrx::{PGRXSharedMemory, PgLwLock, pg_guard, pg_shmem_init, pg_sys};
 
@@ -95,17 +96,4 @@ pub fn install() {
 pub fn runs_jobs() -> bool {
     let shared = SHARED.share();
     boot_time_ms() < shared.jobs_until || shared.writable_term(MESH).is_some()
-}
-
-/// Milliseconds since the machine booted, including the time in which it was suspended.
-fn boot_time_ms() -> u64 {
-    let mut time = libc::timespec {
-        tv_sec: 0,
-        tv_nsec: 0,
-    };
-    // SAFETY: writes only to `time`. If it fails, every lease has expired.
-    match unsafe { libc::clock_gettime(libc::CLOCK_BOOTTIME, &raw mut time) } {
-        0 => time.tv_sec as u64 * 1000 + time.tv_nsec as u64 / 1_000_000,
-        _ => u64::MAX,
-    }
 }

@@ -2,14 +2,12 @@
 
 use super::lease::{MESH, site_number};
 use crate::mesh::own_function::{call_with, find_own_function};
-use crate::mesh::{scope, worker};
+use crate::mesh::scope;
 use crate::pg::scratch::Scratch;
 use crate::pg::tree::{Node, Tree};
 use crate::pg::{self, copy_bytes};
-use crate::session::mesh_settings;
 use pgrx::pg_sys::{self, NodeTag, Oid};
 use pgrx::{GucContext, GucFlags, GucRegistry, GucSetting, pg_guard};
-use std::cell::OnceCell;
 use std::ffi::{CStr, CString, c_char};
 use std::ptr::null_mut;
 
@@ -18,7 +16,6 @@ type TextSetting = GucSetting<Option<CString>>;
 static DATABASE: TextSetting = TextSetting::new(None);
 static ROLES: TextSetting = TextSetting::new(None);
 static SITE_ROLES: TextSetting = TextSetting::new(None);
-static ALL_ROLES: GucSetting<bool> = GucSetting::<bool>::new(false);
 
 /// Where a session may write.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -60,15 +57,10 @@ pub fn install() {
         c"pgaa.home_only",
         text,
         c"",
-        &ALL_ROLES,
+        &scope::ONE_WRITER,
         GucContext::Sighup,
         flags,
     );
-}
-
-/// Is `writes.mode` "home"?
-pub fn has_one_writer() -> bool {
-    ALL_ROLES.get()
 }
 
 pub fn current_users() -> Users {
@@ -77,7 +69,7 @@ pub fn current_users() -> Users {
 
 /// Needs a transaction.
 pub fn current_belonging() -> Belonging {
-    let Some(database) = DATABASE.get().filter(|_| is_application()) else {
+    let Some(database) = DATABASE.get().filter(|_| scope::is_application()) else {
         return Belonging::Free;
     };
     // A query can start another one for each of its rows.
@@ -87,34 +79,13 @@ pub fn current_belonging() -> Belonging {
             let name = pg_sys::get_database_name(pg::database_oid());
             if name.is_null() || copy_bytes(name) != database.as_bytes() {
                 Belonging::Free
-            } else if ALL_ROLES.get() {
+            } else if scope::ONE_WRITER.get() {
                 Belonging::Home(MESH)
             } else {
                 belonging_of(current_users())
             }
         })
     }
-}
-
-fn is_application() -> bool {
-    thread_local! {
-        /// The programs that the agent runs for a join connect with the streams' options, which don't mark its sessions.
-        static IS_MESH: OnceCell<bool> = const { OnceCell::new() };
-    }
-    runs_applications()
-        && !scope::is_mesh_process()
-        && !IS_MESH.with(|known| *known.get_or_init(mesh_settings::is_mesh_connection))
-}
-
-/// Sessions of clients do, and background workers such as pg_cron's jobs. Its launcher only logs them, and a parallel worker
-/// is covered by its leader.
-fn runs_applications() -> bool {
-    let is_foreign = |name: &[u8]| {
-        !name.starts_with(b"pglogical_")
-            && ![&b"ParallelWorkerMain"[..], b"PgCronLauncherMain"].contains(&name)
-    };
-    pg::backend_type() == pg_sys::BackendType::B_BACKEND
-        || pg::database_oid() != pg_sys::InvalidOid && worker::entry_point().is_some_and(is_foreign)
 }
 
 /// Since PostgreSQL 16 the creator of a role is a member that can only administer it.
@@ -190,7 +161,7 @@ pub extern "C-unwind" fn count_shared_roles(statement: Tree) -> i64 {
             NodeTag::T_AlterRoleStmt | NodeTag::T_CreateRoleStmt | NodeTag::T_GrantRoleStmt
         ),
     };
-    if changes_members && SITE_ROLES.get().is_some() && is_application() {
+    if changes_members && SITE_ROLES.get().is_some() && scope::is_application() {
         refuse_second_home(i64::MAX)
     } else {
         -1

@@ -172,7 +172,7 @@ pub extern "C-unwind" fn fence_utility(statement: Tree) {
 
 /// Are the late commits of this home withdrawn? Late commits of `writes.home_roles` are not: their conflicts are resolved row by row.
 fn withdraws_late_commits(home: u64) -> bool {
-    home != MESH || roles::has_one_writer()
+    home != MESH || super::has_one_writer()
 }
 
 /// The home of the current transaction, if this node doesn't hold that home and the home's late commits are withdrawn.
@@ -197,7 +197,7 @@ fn log_admission(term: Term) {
         copies: copies::required_copies(),
     };
     // With one writer, every commit belongs to the home of the mesh. So the message is needed only to report that the commit has copies.
-    if term.home != MESH || roles::has_one_writer() && admission.copies > 1 {
+    if term.home != MESH || super::has_one_writer() && admission.copies > 1 {
         wal_message::log_transactional(mark::ADMISSION, admission.text());
     }
 }
@@ -352,6 +352,5 @@ extern "C-unwind" fn show_default() -> *const c_char {
 
 #[pg_guard]
 extern "C-unwind" fn show_current() -> *const c_char {
-    // SAFETY: copies a variable of this process.
-    show_read_only(unsafe { pg_sys::XactReadOnly })
+    show_read_only(pg::is_read_only())
 }

@@ -2,6 +2,7 @@
 
 use super::facts::Facts;
 use super::{parser, session, stack};
+use crate::locks::acquire;
 use crate::pg::{self, Call};
 use pgrx::pg_sys::{self, Datum};
 use pgrx::{IntoDatum, pg_guard};
@@ -15,6 +16,15 @@ pub extern "C-unwind" fn statement_depth(_call: Call) -> Datum {
 #[pg_guard]
 pub extern "C-unwind" fn statement_is_no_op(_call: Call) -> Datum {
     stack::is_no_op().into()
+}
+
+#[pg_guard]
+pub extern "C-unwind" fn pause_remote_writers(call: Call) -> Datum {
+    pg::require_superuser();
+    call.oid(0)
+        .filter(|_| stack::blocks_writers_for_long())
+        .inspect(|table| acquire::pause_remote_writers(*table));
+    Datum::null()
 }
 
 #[pg_guard]

@@ -269,6 +269,24 @@ pub fn innermost_statement() -> Option<Rc<Captured>> {
     Some(captured)
 }
 
+/// Does the innermost statement lock its table against writers, in a transaction block or a function?
+pub fn blocks_writers_for_long() -> bool {
+    let Some((planned, source)) = with_innermost(|frame| (frame.planned, frame.source)) else {
+        return false;
+    };
+    // SAFETY: the statement is running, and the function only reads its commands.
+    unsafe {
+        let blocks_writers = match Tree::new((*planned).utilityStmt).node() {
+            Node::AlterTable(alter) => {
+                pg_sys::AlterTableGetLockLevel(alter.cmds).cast_unsigned() >= pg_sys::ShareLock
+            }
+            Node::CreateIndex(index) => !index.concurrent,
+            _ => false,
+        };
+        blocks_writers && (pg_sys::IsTransactionBlock() || source != pg_sys::debug_query_string)
+    }
+}
+
 fn with_innermost<T>(use_frame: impl FnOnce(&mut Frame) -> T) -> Option<T> {
     FRAMES.with_borrow_mut(|frames| frames.last_mut().map(use_frame))
 }

@@ -131,6 +131,8 @@ fn generic_summary(code: FindingCode) -> Option<&'static str> {
         | Code::RowsSetAside
         | Code::RowsRestored
         | Code::RowsSplit
+        | Code::LocksSkipped
+        | Code::WritesLost
         | Code::SchemaRefused
         | Code::SenderBlocked
         | Code::SequenceEnds

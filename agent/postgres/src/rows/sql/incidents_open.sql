@@ -5,6 +5,14 @@ SELECT pg_catalog.json_build_object(
            'other_table', pgaa.present_name(i.other_relation), 'other_key', i.other_key,
            'reason', CASE WHEN i.kind ^@ 'late_' OR i.kind IN ('withdrawn', 'merged', 'counter', 'unreadable') THEN i.kept_row ->> 'reason' END,
            'lost_row', CASE WHEN i.id = $1::int8 AND i.kind <> 'withdrawn' THEN i.lost_row END,
+           'lost_rows', ARRAY(SELECT CASE WHEN h.conflict_resolution = 'apply_remote' THEN h.local_tuple ELSE h.remote_tuple END
+                                FROM pgaa.conflict_history AS h
+                               WHERE i.id = $1::int8 AND i.kind = 'conflict' AND h.concurrent AND h.conflict_type <> 'delete_missing'
+                                 AND ARRAY[h.object_schema, h.object_name]::text[] = pg_catalog.parse_ident(i.relation)
+                                 AND h.local_conflict_time > ALL (
+                                         SELECT d.decided_at FROM pgaa.incident_decision AS d JOIN pgaa.incident AS o ON o.id = d.id
+                                          WHERE o.kind = i.kind AND o.relation = i.relation)
+                               ORDER BY h.conflict_id LIMIT 12),
            'changes', ARRAY(SELECT pg_catalog.json_build_object('table', w.relation, 'old_row', w.old_row, 'new_row', w.new_row)
                               FROM pgaa.withdrawn_change AS w WHERE w.incident = $1::int8 AND w.place > 0 ORDER BY w.place LIMIT 20000))::text
   FROM pgaa.open_incidents() AS i

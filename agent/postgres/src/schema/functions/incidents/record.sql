@@ -25,3 +25,20 @@ BEGIN
         ON CONFLICT DO NOTHING;
 END
 $function$;
+
+-- The module calls it when concurrent writes have met in a table with row locks. Outside an absence, a role that has turned the locks
+-- off explains that. All nodes derive the same number until the incident is decided, so a table has one at a time.
+CREATE OR REPLACE FUNCTION pgaa.record_lost_writes(relation oid, is_of_absence boolean) RETURNS void
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+    name text := pgaa.name_of(relation);
+BEGIN
+    IF NOT pgaa.are_row_locks_off(NOT is_of_absence) THEN
+        INSERT INTO pgaa.incident_outbox (id, kind, relation, key, other_relation, recorded_at)
+        SELECT pgaa.incident_id('conflict', name, '{}', pg_catalog.concat(pg_catalog.sum(i.id))), 'conflict', name, '{}', name, pg_catalog.now()
+          FROM pgaa.incident AS i JOIN pgaa.incident_decision AS d ON d.id = i.id
+         WHERE i.kind = 'conflict' AND i.relation = name
+            ON CONFLICT DO NOTHING;
+    END IF;
+END
+$function$;

@@ -122,6 +122,8 @@ DECLARE
     changed oid[] := ARRAY(SELECT c.oid FROM pg_catalog.pg_class AS c WHERE c.oid = ANY (pgaa.with_heirs(commented)) AND c.relkind IN ('r', 'p'));
     told record;
 BEGIN
+    -- For pgaa.has_row_locks().
+    PERFORM pgaa.invalidate_relation(c.oid) FROM pg_catalog.unnest(changed) AS c(oid);
     changed := ARRAY(SELECT c.oid FROM pg_catalog.unnest(changed) AS c(oid) WHERE pgaa.follow_merges(c.oid));
     PERFORM pgaa.replicate_tables(ARRAY[c.oid]) FROM pg_catalog.unnest(changed) AS c(oid) WHERE pgaa.set_of(c.oid) IS NOT NULL;
     FOR told IN

@@ -1,0 +1,59 @@
+//! Row locks that hold across nodes: see `docs/design/row-locks.md`. The crate `pgaa-locks` has the protocol.
+//!
+//! Sessions decide in `acquire.rs` whether they may lock a row at once. Otherwise they ask the lock worker, which talks to the peers.
+
+pub mod acquire;
+pub mod conflicts;
+pub mod moves;
+mod names;
+pub mod pipe;
+pub mod queues;
+pub mod report;
+mod shared;
+mod transaction;
+pub mod worker;
+
+use crate::mesh::{flow, scope};
+use crate::pg;
+use pgaa_locks::{Millis, Mode};
+use pgrx::pg_sys::{self, LockTupleMode};
+use pgrx::{GucContext, GucFlags, GucRegistry, GucSetting};
+use std::sync::atomic::Ordering::Relaxed;
+
+static IS_ON: GucSetting<bool> = GucSetting::<bool>::new(true);
+
+pub fn install() {
+    let text = c"Makes row locks hold across the nodes of the mesh.";
+    GucRegistry::define_bool_guc(
+        c"pgaa.row_locks",
+        text,
+        c"",
+        &IS_ON,
+        GucContext::Userset,
+        GucFlags::default(),
+    );
+    names::install();
+    queues::install();
+    shared::install();
+    transaction::install();
+}
+
+/// Does the mesh use the locks, as far as this process's settings tell? The one writer needs none.
+fn are_enabled() -> bool {
+    IS_ON.get() && !scope::has_one_writer() && may_be_mesh_database()
+}
+
+/// The agent names the database some time after the server's start.
+fn may_be_mesh_database() -> bool {
+    [0, pg::database_oid().to_u32()].contains(&flow::shared_state().database.load(Relaxed))
+}
+
+fn now_ms() -> Millis {
+    pg::boot_time_ms()
+}
+
+/// PostgreSQL numbers the modes in the same order.
+fn mode_of(mode: LockTupleMode::Type) -> Mode {
+    [Mode::KeyShare, Mode::Share, Mode::NoKeyUpdate, Mode::Update]
+        [mode.min(pg_sys::LockTupleMode::LockTupleExclusive) as usize]
+}

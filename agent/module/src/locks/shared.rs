@@ -1,0 +1,198 @@
+//! What sessions and the lock worker share. A session that needs no request only reads and writes atomics here.
+
+use crate::mesh::streams::Inline;
+use crate::pg::processes;
+use crate::pg::shared_memory::{self, Area};
+use pgaa_locks::{Mode, Position};
+use pgrx::{PGRXSharedMemory, PgLwLock, pg_guard, pg_shmem_init, pg_sys};
+use std::cell::UnsafeCell;
+use std::ffi::c_void;
+use std::ptr::null_mut;
+use std::sync::atomic::{
+    AtomicBool, AtomicI32, AtomicI64, AtomicU32, AtomicU64, AtomicUsize, Ordering::SeqCst,
+};
+
+/// The size of an encoded request or reply.
+const MESSAGE_BYTES_MAX: usize = 800;
+
+const REPORT_BYTES_MAX: usize = 256 << 10;
+
+/// Entries that are found by a hash. Those with the same remainder share one.
+pub struct Hashed<T, const N: usize>([T; N]);
+
+impl<T, const N: usize> Hashed<T, N> {
+    pub fn at(&self, hash: u64) -> &T {
+        &self.0[(hash % N as u64) as usize]
+    }
+
+    pub fn all(&self) -> &[T] {
+        &self.0
+    }
+}
+
+#[repr(C)]
+pub struct Shared {
+    /// The lock worker's process ID, and its place plus one once it is ready; 0 while none runs.
+    pub worker: AtomicI32,
+    pub worker_place: AtomicUsize,
+    /// When a process last tried to start one.
+    pub started_at: AtomicU64,
+    /// Rises with each worker. Grants end with their worker.
+    pub generation: AtomicU64,
+    /// Names the socket on which it accepts pipes.
+    pub socket: AtomicU64,
+    /// This node's number in the protocol.
+    pub node: AtomicU32,
+    /// From this time on, sessions need a request for any row.
+    pub open_until: AtomicU64,
+    /// Has any session locked a row since the server started?
+    pub has_writers: AtomicBool,
+    /// How many watches cover the rows with this hash. A shared entry only costs a needless local request.
+    pub watches: Hashed<AtomicU32, 65_521>,
+    /// The hashes of the usable reservations. Of two with one entry, the second isn't used.
+    pub usable: Hashed<AtomicU64, 8_191>,
+    /// For each table, the end of the last commit that has held rows of it.
+    pub last_commits: Hashed<AtomicU64, 4_093>,
+    /// The tables in which apply workers have found conflicts, until the worker takes them.
+    pub conflicts: Hashed<AtomicU32, 61>,
+    /// See `moves.rs`.
+    pub movers: Hashed<AtomicU32, 4_093>,
+    /// The wall-clock time at which the last absence of any peer ended; `i64::MAX` while one lasts.
+    pub apart_until: AtomicI64,
+    /// How many reports were asked for, and how many of these the text answers.
+    pub reports: [AtomicU64; 2],
+    pub report: Guarded<Inline<u8, REPORT_BYTES_MAX>>,
+}
+
+/// The state of one process.
+#[repr(C, align(64))]
+pub struct Slot {
+    /// Names its transaction from the first row lock on; 0 otherwise.
+    pub serial: AtomicU64,
+    /// The row that it is about to lock in the heap, as [`with_mode`] encodes it; or 0.
+    pub entering: AtomicU64,
+    /// May its commit be visible, although `last_commits` lacks it?
+    pub is_committing: AtomicBool,
+    pub has_mail: AtomicBool,
+    /// A bit for each row that it holds, and that a granter can't look up.
+    pub unindexed: Hashed<AtomicU64, 8>,
+    /// A bit for each table whose intent lock it has.
+    pub intents: Hashed<AtomicU64, 8>,
+    pub mailbox: Guarded<Mailbox>,
+}
+
+/// Holds all that a session has to tell the worker, so that it never waits to do so.
+#[derive(Default)]
+pub struct Mailbox {
+    /// The session's last request, until the worker takes it.
+    pub request: Option<(i32, Inline<u8, MESSAGE_BYTES_MAX>)>,
+    /// It releases its grants from this number on, at this position. The worker takes that before the request.
+    pub release: Option<(u64, Position)>,
+    /// Has the transaction that releases them been prepared?
+    pub is_prepared: bool,
+    /// The number of a request, and the reply to it.
+    pub reply: Option<(u64, Inline<u8, MESSAGE_BYTES_MAX>)>,
+}
+
+/// A value under the one lightweight lock of this file.
+pub struct Guarded<T>(UnsafeCell<T>);
+
+impl<T> Guarded<T> {
+    pub fn with<R>(&self, work: impl FnOnce(&mut T) -> R) -> R {
+        let _guard = GUARD.exclusive();
+        // SAFETY: each access has the lock.
+        work(unsafe { &mut *self.0.get() })
+    }
+}
+
+#[derive(Default)]
+struct Nothing(#[expect(dead_code, reason = "shared memory can't be empty")] u8);
+
+// SAFETY: it contains no pointer.
+unsafe impl PGRXSharedMemory for Nothing {}
+
+// SAFETY: nothing else in the server has this name.
+static GUARD: PgLwLock<Nothing> = unsafe { PgLwLock::new(c"pgaa lock requests") };
+
+static mut SHARED: *mut Shared = null_mut();
+static mut SLOTS: *mut Slot = null_mut();
+
+#[expect(unexpected_cfgs, reason = "in pgrx's macro")]
+pub fn install() {
+    pg_shmem_init!(GUARD = Nothing::default());
+    // SAFETY: only the postmaster runs. Zeros are valid for all fields but the mailboxes.
+    let (attach_shared, attach_slots) = unsafe {
+        (
+            |area: *mut c_void| SHARED = area.cast(),
+            |area: *mut c_void| {
+                SLOTS = area.cast();
+                (0..processes::count()).for_each(|index| {
+                    UnsafeCell::raw_get(&raw const (*SLOTS.add(index)).mailbox.0)
+                        .write(Mailbox::default())
+                });
+            },
+        )
+    };
+    shared_memory::reserve(Area {
+        name: c"pgaa locks",
+        size: size_of::<Shared>,
+        initialise: attach_shared,
+    });
+    shared_memory::reserve(Area {
+        name: c"pgaa lock slots",
+        size: || processes::count() * size_of::<Slot>(),
+        initialise: attach_slots,
+    });
+}
+
+pub fn shared() -> &'static Shared {
+    // SAFETY: every process that connects to a database has the shared memory.
+    unsafe { &*SHARED }
+}
+
+/// The slots, in the order of PostgreSQL's processes.
+pub fn slots() -> &'static [Slot] {
+    // SAFETY: as for `shared`.
+    unsafe { std::slice::from_raw_parts(SLOTS, processes::count()) }
+}
+
+pub fn own_slot() -> &'static Slot {
+    &slots()[processes::own_place()]
+}
+
+pub fn wake_worker() {
+    shared()
+        .worker_place
+        .load(SeqCst)
+        .checked_sub(1)
+        .inspect(|place| processes::wake(*place));
+}
+
+pub fn is_worker_ready() -> bool {
+    shared().worker_place.load(SeqCst) != 0
+}
+
+/// A row's hash with the mode in its lowest bits.
+pub fn with_mode(row: u64, mode: Mode) -> u64 {
+    row & !3 | mode as u64
+}
+
+impl Slot {
+    /// The word and the bit that show a lock which isn't in the heap.
+    pub fn bit(&self, hash: u64, is_intent: bool) -> (&AtomicU64, u64) {
+        (
+            if is_intent {
+                &self.intents
+            } else {
+                &self.unindexed
+            }
+            .at(hash),
+            1 << (hash >> 58),
+        )
+    }
+
+    pub fn has_bit(&self, hash: u64, is_intent: bool) -> bool {
+        let (word, bit) = self.bit(hash, is_intent);
+        word.load(SeqCst) & bit != 0
+    }
+}

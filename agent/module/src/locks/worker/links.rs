@@ -1,0 +1,339 @@
+//! The connections between lock workers. Each carries messages with their lengths, and never blocks.
+//!
+//! Both workers of a pair dial while they have no connection, so that a server that returns is heard at once. If both succeed,
+//! the connection of the lower node stays.
+
+use crate::pg::libpq::Connection;
+use crate::pg::processes;
+use crate::pg::sockets::{self, Interest, READABLE, WRITABLE};
+use pgaa_locks::{Message, Millis, Node};
+use serde::Serialize;
+use std::collections::BTreeMap;
+use std::ffi::{CStr, CString};
+use std::io::{ErrorKind, Read, Write};
+use std::os::fd::{AsRawFd, RawFd};
+use std::os::unix::net::{UnixListener, UnixStream};
+
+/// A `SELECT` would describe its result before the `COPY` begins.
+const COMMAND: &CStr = c"DO $$BEGIN PERFORM pgaa.serve_locks(); END$$";
+
+/// The time for a connection to bring its first message.
+const GREETING_MAX_MS: Millis = 5_000;
+
+/// The pause after a failed attempt, and after an error of the server, which it logs. A peer of the previous release raises one.
+const RETRY_MS: Millis = 500;
+const RETRY_AFTER_ERROR_MS: Millis = 60_000;
+
+const CHUNK_BYTES: usize = 64 << 10;
+
+pub enum Event {
+    Connected,
+    Message(Message),
+    Disconnected,
+}
+
+enum Transport {
+    /// libpq waits for this event.
+    Dialing(Connection, u32),
+    Starting(Connection),
+    Dialed(Connection),
+    /// From a session that runs `pgaa.serve_locks()`.
+    Accepted(UnixStream),
+}
+
+struct Link {
+    transport: Transport,
+    input: Vec<u8>,
+    output: Vec<u8>,
+    opened_at: Millis,
+}
+
+#[derive(Default)]
+struct Peer {
+    dsn: Option<CString>,
+    current: Option<Link>,
+    /// A connection that this node has dialed, until the peer answers.
+    attempt: Option<Link>,
+    dial_at: Millis,
+}
+
+pub struct Links {
+    me: Node,
+    listener: UnixListener,
+    peers: BTreeMap<Node, Peer>,
+    /// The accepted connections that have not named their node yet.
+    unnamed: Vec<Link>,
+    has_new_sockets: bool,
+}
+
+impl Link {
+    fn new(transport: Transport, opened_at: Millis) -> Link {
+        Link {
+            transport,
+            input: Vec::new(),
+            output: Vec::new(),
+            opened_at,
+        }
+    }
+
+    fn push(&mut self, message: &impl Serialize) {
+        let bytes = postcard::to_stdvec(message).unwrap_or_default();
+        self.output
+            .extend((bytes.len() as u32).to_le_bytes().into_iter().chain(bytes));
+    }
+
+    /// Removes up to `count` complete messages from the input.
+    fn take_messages(&mut self, count: usize) -> Vec<Vec<u8>> {
+        let mut rest = &self.input[..];
+        let next = || {
+            let (length, after) = rest.split_first_chunk()?;
+            let (message, after) = after.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+            rest = after;
+            Some(message.to_vec())
+        };
+        let messages = std::iter::from_fn(next).take(count).collect();
+        self.input.drain(..self.input.len() - rest.len());
+        messages
+    }
+
+    fn interest(&self) -> Interest {
+        let events = if self.output.is_empty() {
+            READABLE
+        } else {
+            READABLE | WRITABLE
+        };
+        match &self.transport {
+            Transport::Dialing(connection, event) => (connection.socket(), *event),
+            Transport::Starting(connection) => (connection.socket(), READABLE),
+            Transport::Dialed(connection) => (connection.socket(), events),
+            Transport::Accepted(stream) => (stream.as_raw_fd(), events),
+        }
+    }
+
+    fn read(&mut self) -> Result<(), String> {
+        match &mut self.transport {
+            Transport::Dialing(..) | Transport::Starting(_) => Ok(()),
+            Transport::Dialed(connection) => loop {
+                connection.consume()?;
+                let before = self.input.len();
+                while connection
+                    .receive(|bytes| self.input.extend(bytes))?
+                    .is_some()
+                {}
+                if self.input.len() == before {
+                    return Ok(());
+                }
+            },
+            Transport::Accepted(stream) => match stream.read_to_end(&mut self.input) {
+                Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(()),
+                Ok(_) | Err(_) => Err("the peer has closed the connection".to_owned()),
+            },
+        }
+    }
+
+    /// A broken connection shows at the next read.
+    fn flush(&mut self) {
+        let mut sent = 0;
+        while let Some(chunk) = self.output[sent..].chunks(CHUNK_BYTES).next() {
+            let written = match &mut self.transport {
+                Transport::Dialing(..) | Transport::Starting(_) => None,
+                Transport::Dialed(connection) => {
+                    (connection.send(chunk) == Ok(true)).then_some(chunk.len())
+                }
+                Transport::Accepted(stream) => stream.write(chunk).ok(),
+            };
+            let Some(length @ 1..) = written else { break };
+            sent += length;
+        }
+        self.output.drain(..sent);
+    }
+
+    /// Continues to dial. The error is the pause before the next attempt.
+    fn advance(mut self, now: Millis) -> Result<Link, Millis> {
+        let pause = |it: &Connection| {
+            if it.has_raised() {
+                RETRY_AFTER_ERROR_MS
+            } else {
+                RETRY_MS
+            }
+        };
+        self.transport = match self.transport {
+            _ if now > self.opened_at + GREETING_MAX_MS => return Err(0),
+            Transport::Dialing(connection, event) => {
+                match connection.poll(event).map_err(|_| RETRY_MS)? {
+                    Some(next) => Transport::Dialing(connection, next),
+                    None => connection
+                        .send_command(COMMAND)
+                        .map(|()| Transport::Starting(connection))
+                        .map_err(|_| RETRY_MS)?,
+                }
+            }
+            Transport::Starting(connection)
+                if connection.is_copying().map_err(|_| pause(&connection))? =>
+            {
+                Transport::Dialed(connection)
+            }
+            unchanged => unchanged,
+        };
+        self.read().map(|()| self).map_err(|_| RETRY_MS)
+    }
+}
+
+impl Links {
+    pub fn new(me: Node, listener: UnixListener) -> Links {
+        Links {
+            me,
+            listener,
+            peers: BTreeMap::new(),
+            unnamed: Vec::new(),
+            has_new_sockets: false,
+        }
+    }
+
+    /// This node doesn't talk to a peer without a connection string.
+    pub fn set_peers(&mut self, peers: BTreeMap<Node, Option<CString>>) {
+        self.peers.retain(|node, _| peers.contains_key(node));
+        for (node, dsn) in peers {
+            self.peers.entry(node).or_default().dsn = dsn;
+        }
+    }
+
+    pub fn send(&mut self, to: Node, message: &Message) {
+        if let Some(link) = self.peers.get_mut(&to).and_then(|it| it.current.as_mut()) {
+            link.push(message);
+        }
+    }
+
+    pub fn disconnect(&mut self, peer: Node) {
+        if let Some(peer) = self.peers.get_mut(&peer) {
+            peer.current = None;
+        }
+    }
+
+    pub fn flush(&mut self) {
+        self.peers
+            .values_mut()
+            .flat_map(|it| [&mut it.current, &mut it.attempt])
+            .flatten()
+            .for_each(Link::flush);
+    }
+
+    pub fn interests(&self) -> Vec<Interest> {
+        let links = self
+            .peers
+            .values()
+            .flat_map(|it| [&it.current, &it.attempt])
+            .flatten()
+            .chain(&self.unnamed);
+        links
+            .map(Link::interest)
+            .filter(|(socket, _)| *socket >= 0)
+            .chain([(self.listener.as_raw_fd(), READABLE)])
+            .collect()
+    }
+
+    /// Has a socket been opened since the last call?
+    pub fn take_new_sockets(&mut self) -> bool {
+        std::mem::take(&mut self.has_new_sockets)
+    }
+
+    /// Makes connections, and reads all that has arrived.
+    pub fn poll(&mut self, now: Millis) -> Vec<(Node, Event)> {
+        let mut new = self.accept(now);
+        new.extend(self.dial(now));
+        let mut events = Vec::new();
+        for (node, peer) in &mut self.peers {
+            let mut add = |event| events.push((*node, event));
+            peer.receive(&mut add);
+            let is_preferred =
+                |link: &Link| matches!(link.transport, Transport::Accepted(_)) == (*node < self.me);
+            for (_, link) in new.extract_if(.., |(from, _)| from == node) {
+                if peer.dsn.is_some()
+                    && (is_preferred(&link) || !peer.current.as_ref().is_some_and(is_preferred))
+                {
+                    (peer.current, peer.dial_at) = (Some(link), now + RETRY_MS);
+                    add(Event::Connected);
+                    peer.receive(&mut add);
+                }
+            }
+        }
+        events
+    }
+
+    /// Returns the connections that have named their node. They begin with both nodes' numbers.
+    fn accept(&mut self, now: Millis) -> Vec<(Node, Link)> {
+        while let Ok((stream, _)) = self.listener.accept() {
+            if is_from_session(stream.as_raw_fd()) && stream.set_nonblocking(true).is_ok() {
+                self.unnamed
+                    .push(Link::new(Transport::Accepted(stream), now));
+                self.has_new_sockets = true;
+            }
+        }
+        let mut named = Vec::new();
+        for mut link in std::mem::take(&mut self.unnamed)
+            .into_iter()
+            .filter_map(|it| it.advance(now).ok())
+        {
+            match link
+                .take_messages(1)
+                .first()
+                .map(|bytes| postcard::from_bytes::<(Node, Node)>(bytes))
+            {
+                Some(Ok((from, to))) if to == self.me => named.push((from, link)),
+                Some(_) => {}
+                None => self.unnamed.push(link),
+            }
+        }
+        named
+    }
+
+    /// Returns the connections on which the peer has answered.
+    fn dial(&mut self, now: Millis) -> Vec<(Node, Link)> {
+        let mut answered = Vec::new();
+        for (node, peer) in &mut self.peers {
+            // libpq may replace its socket while it connects.
+            self.has_new_sockets |= peer.attempt.is_some();
+            match (peer.attempt.take().map(|it| it.advance(now)), &peer.dsn) {
+                (Some(Ok(link)), _) if !link.input.is_empty() => answered.push((*node, link)),
+                (Some(Ok(link)), _) => peer.attempt = Some(link),
+                (Some(Err(pause)), _) => peer.dial_at = now + pause,
+                (None, Some(dsn)) if peer.current.is_none() && now >= peer.dial_at => {
+                    let connection = Connection::open(
+                        &[(c"dbname", dsn), (c"application_name", c"pgaa locks")],
+                        false,
+                    );
+                    peer.attempt
+                        .insert(Link::new(Transport::Dialing(connection, WRITABLE), now))
+                        .push(&(self.me, *node));
+                    self.has_new_sockets = true;
+                }
+                (None, _) => {}
+            }
+        }
+        answered
+    }
+}
+
+impl Peer {
+    fn receive(&mut self, add: &mut impl FnMut(Event)) {
+        let Some(link) = &mut self.current else {
+            return;
+        };
+        let mut is_open = link.read().is_ok() && self.dsn.is_some();
+        for bytes in link.take_messages(usize::MAX) {
+            match postcard::from_bytes(&bytes) {
+                Ok(message) => add(Event::Message(message)),
+                Err(_) => is_open = false,
+            }
+        }
+        if !is_open {
+            self.current = None;
+            add(Event::Disconnected);
+        }
+    }
+}
+
+/// Any process of the machine can connect to a socket in the abstract namespace.
+fn is_from_session(socket: RawFd) -> bool {
+    sockets::peer_pid(socket).is_some_and(processes::exists)
+}

@@ -1,0 +1,112 @@
+//! Nodes keep writing without a peer, a returning one catches up first, and no conflict is silent.
+
+use super::{await_presence, ensure_no_conflict, outcome, play_with_locks, write_everywhere};
+use crate::findings::{await_finding, await_no_finding};
+use crate::{RECOVERY_MAX, seconds};
+use anyhow::{Result, ensure};
+use pgaa_harness::answers::{await_admin_answer, await_answer};
+use pgaa_harness::session::Session;
+
+const TABLE: &str =
+    "create table t (id int primary key, v int); create table gate (id int primary key)";
+
+fn add(amount: i32, id: i32) -> String {
+    format!("update t set v = v + {amount} where id = {id} returning v")
+}
+
+#[test]
+fn both_sides_of_a_partition_write_and_their_conflicts_make_one_incident() -> Result<()> {
+    play_with_locks(2, "", |cluster| {
+        let all @ [a, b] = cluster.each()?;
+        cluster.change_schema(TABLE)?;
+        write_everywhere(cluster, a, "insert into t values (1, 0), (2, 0)")?;
+        cluster.net.isolate("b")?;
+        for id in [1, 2] {
+            ensure!(
+                a.application_sql(&add(111, id))? == "111"
+                    && b.application_sql(&add(222, id))? == "222"
+            );
+        }
+        cluster.net.heal()?;
+        await_answer(cluster, &all, "select v from t", "222 222")?;
+        all.iter()
+            .try_for_each(|it| await_finding(cluster, &[it], "writes_lost", ": 1"))?;
+        for node in all {
+            let shown = node.order(&[
+                "conflict",
+                "show",
+                &node.sql("select id from pgaa.open_incidents()")?,
+            ])?;
+            ensure!(
+                shown.matches(r#""v":"111""#).count() == 2 && !shown.contains(r#""222""#),
+                "{shown}"
+            );
+        }
+        await_presence(cluster)?;
+        b.order(&["conflict", "accept", "--all"])?;
+        await_no_finding(cluster, &all, "writes_lost")?;
+        ensure!(a.application_sql(&add(1, 1))? == "223" && b.application_sql(&add(1, 1))? == "224");
+        Ok(())
+    })
+}
+
+#[test]
+fn a_server_that_returns_writes_only_when_it_has_caught_up() -> Result<()> {
+    play_with_locks(2, "", |cluster| {
+        let all @ [a, b] = cluster.each()?;
+        cluster.change_schema(TABLE)?;
+        write_everywhere(cluster, a, "insert into t values (1, 0)")?;
+        a.kill9_all()?;
+        b.application_sql("insert into gate select generate_series(1, 100000)")?;
+        ensure!(b.application_sql(&add(1, 1))? == "1");
+        // Without its agent, and at the first moment at which it accepts a connection.
+        a.start_postgres()?;
+        cluster.eventually(RECOVERY_MAX, "it admits a client", |_| {
+            Session::open(a).map(drop)
+        })?;
+        ensure!(a.application_sql(&add(10, 1))? == "11");
+        a.start_agent()?;
+        await_presence(cluster)?;
+
+        a.freeze()?;
+        ensure!(b.application_sql(&add(100, 1))? == "111");
+        a.thaw()?;
+        ensure!(a.application_sql(&add(1000, 1))? == "1111");
+        await_answer(cluster, &all, "select v from t", "1111")?;
+        ensure_no_conflict(cluster)
+    })
+}
+
+#[test]
+fn lag_skips_no_lock_but_a_broken_stream_is_an_absence() -> Result<()> {
+    play_with_locks(2, "", |cluster| {
+        let all @ [a, b] = cluster.each()?;
+        cluster.change_schema(TABLE)?;
+        write_everywhere(cluster, a, "insert into t values (1, 0), (2, 0)")?;
+        let blocker = Session::open(b)?;
+        blocker.query("begin; lock table gate")?;
+        a.application_sql("insert into gate values (1)")?;
+        a.application_sql(&add(1, 1))?;
+        let found =
+            outcome(Session::open(b)?.text(&format!("set lock_timeout = '15s'; {}", add(10, 1))))?;
+        ensure!(found == "55P03", "{found}");
+        blocker.query("commit")?;
+        ensure!(b.application_sql(&add(10, 1))? == "11");
+        ensure_no_conflict(cluster)?;
+
+        b.stop_agent()?;
+        b.sql("select pglogical.alter_subscription_disable(sub_name, true) from pglogical.subscription")?;
+        a.application_sql("insert into gate values (2); update t set v = v + 1 where id = 1")?;
+        ensure!(b.application_sql(&add(10, 2))? == "10");
+        await_admin_answer(
+            cluster,
+            &all,
+            "select pgaa.lock_report(false) #>> '{peers,0,state}'",
+            "absent",
+        )?;
+        b.start_agent()?;
+        cluster.await_assembly(RECOVERY_MAX + seconds(30))?;
+        await_presence(cluster)?;
+        await_answer(cluster, &all, "select v from t order by id", "12 10")
+    })
+}
