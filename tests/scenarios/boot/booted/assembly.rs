@@ -129,7 +129,7 @@ fn tells_its_story(machine: &Machine) -> Result<()> {
         ensure!(
             entry["TARGET"]
                 .as_str()
-                .is_some_and(|t| t.starts_with("pgaa_agent"))
+                .is_some_and(|t| t == "pgaa_base::events")
         );
     }
     Ok(())
