@@ -1,4 +1,4 @@
-//! What row locks across nodes cost, with 20 ms between two sites. The control is the same mesh with `pgaa.row_locks = off`.
+//! What locks across nodes cost, with 20 ms between two sites. The control is the same mesh with `pgaa.row_locks = off`.
 
 use crate::{NEVER, median, report};
 use anyhow::{Context, Result, ensure};
@@ -26,11 +26,31 @@ const UPDATE: &str = "\\set id random(1, 100000)\nupdate account set balance = b
 const WORK: &str = "with taken as (delete from job where id = (select id from job order by id limit 1 for update skip locked) returning id)
     insert into done select id, :site from taken;\n\\sleep 20 ms\n";
 
+/// A load in which each site uses its own rows: its name, its tables, their rows, and its script.
+type Load = [&'static str; 4];
+
+const UPDATES: Load = [
+    "updates of own rows",
+    "drop table if exists account; create table account (site int, id int, balance int, primary key (site, id))",
+    "insert into account select site, generate_series(1, 100000), 0 from generate_series(0, 1) site",
+    UPDATE,
+];
+
+const TPCC: Load = [
+    "TPC-C, a warehouse for each site",
+    include_str!("tpcc_schema.sql"),
+    include_str!("tpcc_rows.sql"),
+    include_str!("tpcc.pgbench"),
+];
+
 /// Measures and reports.
 pub fn compare() -> Result<()> {
     let all = |cluster: &Cluster| {
         cluster.await_assembly(NEVER)?;
-        [own_rows, single_rows, queue, bulk_update]
+        [UPDATES, TPCC]
+            .into_iter()
+            .try_for_each(|it| own_rows(cluster, it))?;
+        [single_rows, queue, bulk_update, bulk_load]
             .iter()
             .try_for_each(|part| part(cluster))
     };
@@ -40,10 +60,17 @@ pub fn compare() -> Result<()> {
 /// Runs statements, and waits until both nodes have all rows.
 fn load(cluster: &Cluster, node: &Node, statements: &str) -> Result<()> {
     node.sql_patiently(&format!("set role app; {statements}"))?;
-    cluster.nodes().iter().try_for_each(|it| {
-        it.order(&["wait", "--for=converged", "--timeout=10m"])
-            .map(drop)
-    })
+    for author in cluster.nodes() {
+        let wait = format!(
+            "select pgaa.wait_for('{}', '10 min')",
+            author.sql("select pgaa.current_position()")?
+        );
+        cluster
+            .nodes()
+            .iter()
+            .try_for_each(|it| it.sql_patiently(&wait).map(drop))?;
+    }
+    Ok(())
 }
 
 /// The rates of both sites, which work at once.
@@ -73,24 +100,16 @@ fn rates(cluster: &Cluster, script: &str, locks: &str, arguments: &[&str]) -> Re
     })
 }
 
-/// The first site's node loads all rows, so the second one updates another node's.
-fn own_rows(cluster: &Cluster) -> Result<()> {
+/// The first site's node loads all rows, so the second one writes another node's.
+fn own_rows(cluster: &Cluster, [name, tables, rows, script]: Load) -> Result<()> {
     let [a, _] = cluster.each()?;
+    load(cluster, a, tables)?;
+    load(cluster, a, rows)?;
+    rates(cluster, script, "on", &["-T10"])?;
     let mut ratios = [Vec::new(), Vec::new()];
     for _ in 0..ROUNDS {
-        load(
-            cluster,
-            a,
-            "drop table if exists account; create table account (site int, id int, balance int, primary key (site, id))",
-        )?;
-        load(
-            cluster,
-            a,
-            "insert into account select site, generate_series(1, 100000), 0 from generate_series(0, 1) site",
-        )?;
-        rates(cluster, UPDATE, "on", &["-T2"])?;
         let [on, off, off_again, on_again] =
-            ["on", "off", "off", "on"].map(|locks| rates(cluster, UPDATE, locks, &["-T2"]));
+            ["on", "off", "off", "on"].map(|locks| rates(cluster, script, locks, &["-T2"]));
         let (on, off) = ([on?, on_again?], [off?, off_again?]);
         (0..2).for_each(|site| {
             ratios[site].push((on[0][site] + on[1][site]) / (off[0][site] + off[1][site]))
@@ -98,12 +117,12 @@ fn own_rows(cluster: &Cluster) -> Result<()> {
     }
     let [own, loaded] = ratios.map(|mut it| median(&mut it));
     report(
-        "updates of own rows, to the rate without locks",
+        &format!("{name}, to the rate without locks"),
         &format!("{own:.2}"),
         "0.97",
     );
     report(
-        "the same, 2 s after another node has loaded them",
+        "the same, 10 s after another node has loaded the rows",
         &format!("{loaded:.2}"),
         "0.9",
     );
@@ -122,12 +141,12 @@ fn single_rows(cluster: &Cluster) -> Result<()> {
     load(
         cluster,
         a,
-        "create table single (id int primary key, v int)",
+        "create table single (id int primary key, v int); create table person (id serial primary key, mail text unique, name text unique)",
     )?;
     load(
         cluster,
         a,
-        "insert into single select generate_series(1, 41), 0",
+        "insert into single select generate_series(1, 21), 0",
     )?;
     let (near, far) = (
         Session::open(b)?,
@@ -136,18 +155,27 @@ fn single_rows(cluster: &Cluster) -> Result<()> {
             ..Entrance::of(b)
         })?,
     );
-    let ratio = |id: i32| {
-        Ok(
-            seconds_of(&near, &format!("update single set v = 1 where id = {id}"))?
-                / seconds_of(&far, "select")?,
-        )
-    };
-    let mut ratios = (1..=41).map(ratio).collect::<Result<Vec<_>>>()?;
-    report(
-        "an update of another node's row, in round trips",
-        &format!("{:.2}", median(&mut ratios)),
-        "1.2",
-    );
+    for (name, statement, goal) in [
+        (
+            "an update of another node's row, in round trips",
+            "update single set v = 1 where id = NUMBER",
+            "1.2",
+        ),
+        (
+            "a sign-up with two unique values, in round trips",
+            "insert into person (mail, name) values ('NUMBER', 'NUMBER')",
+            "1",
+        ),
+    ] {
+        let ratio = |id: i32| {
+            Ok(
+                seconds_of(&near, &statement.replace("NUMBER", &id.to_string()))?
+                    / seconds_of(&far, "select")?,
+            )
+        };
+        let mut ratios = (1..=21).map(ratio).collect::<Result<Vec<_>>>()?;
+        report(name, &format!("{:.2}", median(&mut ratios)), goal);
+    }
     Ok(())
 }
 
@@ -179,29 +207,53 @@ fn queue(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-fn bulk_update(cluster: &Cluster) -> Result<()> {
+/// Reports how much longer a statement of the second site takes with the locks. The first site prepares it each time.
+fn bulk(cluster: &Cluster, name: &str, preparation: &[&str], statement: &str) -> Result<()> {
     let [a, b] = cluster.each()?;
     let time = |locks: &str| {
-        load(
-            cluster,
-            a,
-            "drop table if exists large; create table large (id int primary key, v int)",
-        )?;
-        load(
-            cluster,
-            a,
-            "insert into large select generate_series(1, 1000000), 0",
-        )?;
-        seconds_of(
-            &Session::open(b)?.for_long_statements(),
-            &format!("set pgaa.row_locks = {locks}; update large set v = 1"),
-        )
+        preparation.iter().try_for_each(|it| load(cluster, a, it))?;
+        let session = Session::open_as_admin(b)?.for_long_statements();
+        session.query(&format!("set pgaa.row_locks = {locks}"))?;
+        let seconds = seconds_of(&session, statement)?;
+        load(cluster, b, "select")?;
+        anyhow::Ok(seconds)
     };
     let (on, off) = (time("on")?, time("off")?);
     report(
-        "an update of a million rows of another node",
+        name,
         &format!("{:.2} ({on:.1} s, {off:.1} s)", on / off),
         "1.2",
     );
     Ok(())
+}
+
+fn bulk_update(cluster: &Cluster) -> Result<()> {
+    let preparation = [
+        "drop table if exists large; create table large (id int primary key, v int)",
+        "insert into large select generate_series(1, 1000000), 0",
+    ];
+    bulk(
+        cluster,
+        "an update of a million rows of another node",
+        &preparation,
+        "update public.large set v = 1",
+    )
+}
+
+fn bulk_load(cluster: &Cluster) -> Result<()> {
+    let [_, b] = cluster.each()?;
+    let (file, lines) = (
+        b.file("mails"),
+        (0..1_000_000_u64).map(|it| format!("{:x}@example.org\n", it * 2_654_435_761 % (1 << 32))),
+    );
+    server_file(&file, &lines.collect::<String>(), 0o644)?;
+    let preparation = [
+        "drop table if exists large; create table large (id bigserial primary key, mail text unique)",
+    ];
+    bulk(
+        cluster,
+        "COPY of a million rows with a unique text",
+        &preparation,
+        &format!("copy public.large (mail) from '{}'", file.display()),
+    )
 }
