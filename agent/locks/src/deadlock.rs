@@ -1,7 +1,7 @@
 //! Finds deadlocks that pass through other nodes or through the streams.
 //!
-//! While a request waits, the heartbeats carry each node's waits. Every such cycle has a pending request. The node of the youngest
-//! one fails it.
+//! While a request waits, the heartbeats carry each node's waits. Every such cycle has a pending request, or a session that waits for another
+//! node's table lock. The node of the youngest one fails it.
 
 use crate::links::{CURRENT_MS, HEARTBEAT_MS};
 use crate::requests::Pending;
@@ -33,6 +33,7 @@ fn is_in_cycle(
 impl<S: Server> Locks<S> {
     /// The waits that this node knows of: those in its queues, for its streams, and for its server's own locks.
     pub fn own_waits(&mut self) -> Vec<Wait> {
+        let table_waits = self.table_waits();
         let local = |session: Session| Process {
             node: self.me,
             session,
@@ -50,7 +51,13 @@ impl<S: Server> Locks<S> {
         let is_current =
             |it: &Wait| self.is_current(it.waiter.node) && self.is_current(it.blocker.node);
         waits
-            .chain(self.queues.waits().into_iter().filter(is_current))
+            .chain(
+                self.queues
+                    .waits()
+                    .into_iter()
+                    .chain(table_waits)
+                    .filter(is_current),
+            )
             .collect()
     }
 
@@ -63,8 +70,13 @@ impl<S: Server> Locks<S> {
         current.flat_map(|(_, link)| link.heartbeat.waits.iter().copied())
     }
 
-    /// The sessions whose requests have waited since the last heartbeat, with the starts of their transactions.
-    pub(crate) fn waiting_sessions(&self) -> Vec<(Session, i64)> {
+    /// The sessions whose requests have waited since the last heartbeat, with the starts of their transactions. Those that wait for
+    /// a table lock count as the youngest.
+    pub(crate) fn waiting_sessions(&mut self) -> Vec<(Session, i64)> {
+        let blocked = self
+            .table_waits()
+            .into_iter()
+            .map(|it| (it.waiter.session, i64::MAX));
         let waiting = self
             .requests
             .pending
@@ -72,11 +84,12 @@ impl<S: Server> Locks<S> {
             .filter(|(_, it)| self.now - it.since >= HEARTBEAT_MS);
         waiting
             .map(|(session, it)| (*session, it.request.began_at))
+            .chain(blocked)
             .collect()
     }
 
     /// The same of all nodes.
-    fn waiting_processes(&self) -> Vec<(i64, Process)> {
+    fn waiting_processes(&mut self) -> Vec<(i64, Process)> {
         let own = self.waiting_sessions();
         let peers = self
             .links
@@ -107,7 +120,10 @@ impl<S: Server> Locks<S> {
     }
 
     pub(crate) fn break_deadlocks(&mut self) {
-        let own = self.waiting_sessions();
+        let (own, earlier) = (
+            self.waiting_sessions(),
+            std::mem::take(&mut self.deadlocked_since),
+        );
         if own.is_empty() {
             return;
         }
@@ -125,16 +141,16 @@ impl<S: Server> Locks<S> {
                 .iter()
                 .filter(|it| **it > (began_at, process))
                 .map(|(_, it)| *it);
-            let is_victim = is_in_cycle(&waits, process, &younger.collect());
-            let Some(pending) = self.requests.pending.get_mut(&session) else {
+            if !is_in_cycle(&waits, process, &younger.collect()) {
                 continue;
-            };
-            pending.deadlocked_since = is_victim.then(|| pending.deadlocked_since.unwrap_or(now));
-            let is_confirmed = pending
-                .deadlocked_since
-                .is_some_and(|since| now - since >= CONFIRMATION_MS);
-            if is_confirmed && now - pending.since >= pending.request.deadlock_ms {
-                self.fail_request(session, Reply::Deadlock);
+            }
+            let since = earlier.get(&session).copied().unwrap_or(now);
+            self.deadlocked_since.insert(session, since);
+            match self.requests.pending.get(&session) {
+                _ if now - since < CONFIRMATION_MS => {}
+                Some(pending) if now - pending.since < pending.request.deadlock_ms => {}
+                Some(_) => self.fail_request(session, Reply::Deadlock),
+                None => self.server.fail_blocked(session),
             }
         }
     }

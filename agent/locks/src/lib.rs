@@ -38,6 +38,8 @@ pub struct Locks<S> {
     reservations: reservations::Reservations,
     /// The messages from this node to itself.
     loopback: VecDeque<Message>,
+    /// Since when each session has been seen as the victim of a deadlock.
+    deadlocked_since: BTreeMap<Session, Millis>,
     /// When the next heartbeats are due.
     heartbeat_at: Millis,
 }
@@ -56,6 +58,7 @@ impl<S: Server> Locks<S> {
             requests: requests::Requests::default(),
             reservations: reservations::Reservations::default(),
             loopback: VecDeque::new(),
+            deadlocked_since: BTreeMap::new(),
             heartbeat_at: now,
         }
     }

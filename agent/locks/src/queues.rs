@@ -24,6 +24,8 @@ struct Entry {
     mode: Mode,
     waits: bool,
     state: EntryState,
+    /// Has [`Server::block`] been called for it?
+    is_blocking: bool,
 }
 
 #[derive(Default)]
@@ -33,6 +35,8 @@ pub(crate) struct Queues {
     rows: BTreeMap<(Node, Id), Rows>,
     /// The rows with an entry that is queued or released.
     unsettled: BTreeSet<Rows>,
+    /// The tables with an entry that is blocking.
+    blocked: BTreeSet<Rows>,
     changed_at: Millis,
     /// For each table, the last commits of the peers that have held its rows.
     history: BTreeMap<Table, Positions>,
@@ -48,13 +52,6 @@ impl Queues {
     /// When a wait last began; `None` if nothing waits.
     pub(crate) fn changed_at(&self) -> Option<Millis> {
         (!self.unsettled.is_empty()).then_some(self.changed_at)
-    }
-
-    pub(crate) fn note_commit(&mut self, table: &Table, node: Node, position: Position) {
-        merge_positions(
-            self.history.entry(table.clone()).or_default(),
-            &[(node, position)].into(),
-        );
     }
 
     /// The tables in which a peer has entries.
@@ -98,15 +95,17 @@ impl Entry {
 
 /// The entries that the one at `index` waits for. As in PostgreSQL, it passes those that wait for its own session, and a
 /// shared lock of a row passes all that wait.
-fn blocking_entries(row: &Rows, queue: &[Entry], index: usize, me: Node) -> Vec<Process> {
+fn blocking_entries(queue: &[Entry], index: usize, me: Node) -> Vec<Process> {
     let entry = &queue[index];
     let is_holder = queue.iter().any(|other| {
         other.blockers().contains(&entry.owner) && other.owner.node != entry.owner.node
     });
-    let passes = is_holder || entry.mode <= Mode::Share && !row.key.is_empty();
+    let passes = is_holder || entry.is_blocking || entry.mode <= Mode::Share;
     let blocker = |(place, other): (usize, &Entry)| match other.state {
         _ if other.owner.node == entry.owner.node || !other.mode.conflicts_with(entry.mode) => None,
-        EntryState::Queued(_) => (place < index && !passes).then_some(other.owner),
+        EntryState::Queued(_) => {
+            (other.is_blocking && !is_holder || place < index && !passes).then_some(other.owner)
+        }
         EntryState::Granted => Some(other.owner),
         EntryState::Released(_) => Some(Process {
             node: me,
@@ -130,7 +129,7 @@ impl<S: Server> Locks<S> {
     ) {
         if from != self.me {
             self.server.watch(&row);
-            self.yield_reservations(&row);
+            self.yield_reservations(from, &row);
         }
         let owner = Process {
             node: from,
@@ -142,6 +141,7 @@ impl<S: Server> Locks<S> {
             mode,
             waits,
             state: EntryState::Queued(Vec::new()),
+            is_blocking: false,
         };
         self.queues
             .by_row
@@ -157,7 +157,6 @@ impl<S: Server> Locks<S> {
         let Some(row) = self.queues.rows.remove(&(from, id)) else {
             return;
         };
-        let position = row.awaited_position(position);
         for entry in self.queues.by_row.get_mut(&row).into_iter().flatten() {
             match entry.state {
                 _ if (entry.owner.node, entry.id) != (from, id) => {}
@@ -176,7 +175,7 @@ impl<S: Server> Locks<S> {
         self.queues.rows.retain(|(node, _), _| *node != peer);
         for (row, queue) in &mut self.queues.by_row {
             for entry in queue.iter_mut().filter(|entry| entry.owner.node == peer) {
-                entry.state = EntryState::Released(row.awaited_position(position));
+                entry.state = EntryState::Released(position);
                 self.queues.unsettled.insert(row.clone());
             }
         }
@@ -201,6 +200,68 @@ impl<S: Server> Locks<S> {
         positions
     }
 
+    /// Notes that a peer has held locks of this table, as far as that commit is visible.
+    pub(crate) fn note_commit(&mut self, table: &Table, peer: Node, position: Position) {
+        let position = position.min(self.server.visible(peer));
+        let known = self
+            .queues
+            .history
+            .entry(table.clone())
+            .or_default()
+            .entry(peer)
+            .or_default();
+        if position > std::mem::replace(known, position.max(*known)) {
+            self.server.note_peer_commit(table, peer);
+        }
+    }
+
+    /// The same for the positions that granters have named.
+    pub(crate) fn note_commits(&mut self, table: &Table, positions: &Positions) {
+        for (node, position) in positions {
+            if *node != self.me
+                && self
+                    .queues
+                    .floor
+                    .get(node)
+                    .is_some_and(|floor| floor < position)
+            {
+                self.note_commit(table, *node, *position);
+            }
+        }
+    }
+
+    /// The local sessions that wait for other nodes' table locks.
+    pub(crate) fn table_waits(&mut self) -> Vec<Wait> {
+        let local = |session: Session| Process {
+            node: self.me,
+            session,
+        };
+        let mut waits = Vec::new();
+        for table in &self.queues.blocked {
+            for entry in self
+                .queues
+                .by_row
+                .get(table)
+                .into_iter()
+                .flatten()
+                .filter(|it| it.is_blocking)
+            {
+                let blocker = if matches!(entry.state, EntryState::Released(_)) {
+                    local(STREAMS)
+                } else {
+                    entry.owner
+                };
+                let waiters = self
+                    .server
+                    .blocked_sessions(table, entry.mode)
+                    .into_iter()
+                    .map(local);
+                waits.extend(waiters.map(|waiter| Wait { waiter, blocker }));
+            }
+        }
+        waits
+    }
+
     pub(crate) fn advance_queues(&mut self) {
         for row in std::mem::take(&mut self.queues.unsettled) {
             let mut queue = self.queues.by_row.remove(&row).unwrap_or_default();
@@ -213,6 +274,11 @@ impl<S: Server> Locks<S> {
             indexes.for_each(|index| self.check_entry(&row, &mut queue, index));
             if queue.iter().any(|entry| entry.state != EntryState::Granted) {
                 self.queues.unsettled.insert(row.clone());
+            }
+            if queue.iter().any(|entry| entry.is_blocking) {
+                self.queues.blocked.insert(row.clone());
+            } else {
+                self.queues.blocked.remove(&row);
             }
             if !queue.is_empty() {
                 self.queues.by_row.insert(row, queue);
@@ -229,9 +295,11 @@ impl<S: Server> Locks<S> {
         }
         let has_ended = self.has_applied(node, *position);
         if has_ended {
-            self.queues
-                .note_commit(&row.table, node, (*position).min(self.server.visible(node)));
+            self.note_commit(&row.table, node, *position);
             self.server.unwatch(row);
+            if entry.is_blocking {
+                self.server.unblock(row, entry.mode);
+            }
         }
         has_ended
     }
@@ -244,12 +312,18 @@ impl<S: Server> Locks<S> {
             mode,
             waits,
             state: EntryState::Queued(_),
+            is_blocking,
         } = queue[index]
         else {
             return;
         };
-        let (me, mut blockers) = (self.me, blocking_entries(row, queue, index, self.me));
+        let (me, mut blockers) = (self.me, blocking_entries(queue, index, self.me));
         if owner.node != me {
+            // Not earlier: a local session with a grant may have yet to take its lock.
+            if matches!(mode, Mode::Table(_)) && blockers.is_empty() && !is_blocking {
+                self.server.block(row, mode);
+                queue[index].is_blocking = true;
+            }
             let local = |session: Session| Process { node: me, session };
             blockers.extend(self.server.holders(row, mode).into_iter().map(local));
         }

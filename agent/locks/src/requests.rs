@@ -1,6 +1,7 @@
 //! The asker's side: collects the grants for a session's request, and waits for the commits of the row's earlier holders.
 //!
-//! It asks one granter after the other, in the order of their numbers. So two requests for one row can't block each other.
+//! A request first asks for all its rows at all granters, without waiting. If any is locked, it asks for one row after the other, and the
+//! granters in the order of their numbers. So two requests for the same rows can't block each other.
 
 use crate::message::Ask;
 use crate::{
@@ -10,19 +11,19 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A session's request for a row's lock.
+/// A session's request for locks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Request {
     /// Rises with each request of the session.
     pub number: u64,
-    /// The row.
-    pub row: Rows,
-    /// The lock's mode.
-    pub mode: Mode,
-    /// The node that wrote the row's newest version, or this one if its reservation covers the row. `None` if it is unknown.
+    /// The rows, in an order that is the same on all nodes. Without any, it only waits until this node has caught up.
+    pub rows: Vec<(Rows, Mode)>,
+    /// The node that wrote their newest versions, or this one if its reservation covers them. `None` if it is unknown.
     pub author: Option<Node>,
     /// Does it wait for another transaction?
     pub waits: bool,
+    /// The scopes in which the statement will probably need many more rows.
+    pub bulk: Vec<Rows>,
     /// When the transaction began. Of those in a deadlock, the youngest fails.
     pub began_at: i64,
     /// The session's `deadlock_timeout`.
@@ -75,17 +76,27 @@ pub(crate) struct Pending {
     pub(crate) request: Request,
     pub(crate) state: RequestState,
     pub(crate) since: Millis,
-    /// Since when it has been seen in a deadlock.
-    pub(crate) deadlocked_since: Option<Millis>,
-    /// Each attempt has another.
+    /// That of its first `Ask`; the others follow. Each attempt has new ones.
     id: Id,
     granters: BTreeSet<Node>,
     is_of_all: bool,
     /// The granters that others have named.
     also: BTreeSet<Node>,
-    /// Those that have got its `Ask`.
+    /// Has it found a row locked?
+    is_contended: bool,
+    /// The granter of each `Ask` so far.
     asked: Vec<Node>,
+    /// The places of those without an answer.
+    unanswered: BTreeSet<usize>,
     positions: Positions,
+}
+
+impl Pending {
+    /// Does it ask for everything at once? Two such requests can both fail, so each must be able to wait afterwards.
+    fn is_parallel(&self) -> bool {
+        let round_trips = self.request.rows.len() * (self.granters.len() - 1);
+        self.request.waits && !self.is_contended && round_trips > 1
+    }
 }
 
 #[derive(Default)]
@@ -107,11 +118,12 @@ impl Requests {
         self.pending.values().any(polls).then_some(self.changed_at)
     }
 
-    fn session_of(&self, id: Id) -> Option<Session> {
-        self.pending
-            .iter()
-            .find(|(_, it)| it.id == id)
-            .map(|(session, _)| *session)
+    /// The session of an `Ask`, and its place in the request.
+    fn find(&self, id: Id) -> Option<(Session, usize)> {
+        self.pending.iter().find_map(|(session, it)| {
+            let place = usize::try_from(id.checked_sub(it.id)?).ok()?;
+            it.unanswered.contains(&place).then_some((*session, place))
+        })
     }
 }
 
@@ -119,19 +131,20 @@ impl<S: Server> Locks<S> {
     /// Takes a session's request. A session has one pending request at most.
     pub fn request(&mut self, session: Session, request: Request) {
         self.release(session, request.number, 0);
-        if request.author != Some(self.me) && !request.row.key.is_empty() {
-            self.count_request(&request.row);
+        if request.author != Some(self.me) {
+            self.count_request(session, &request);
         }
         let pending = Pending {
             request,
             state: RequestState::Closed,
             since: self.now,
-            deadlocked_since: None,
             id: 0,
             granters: BTreeSet::new(),
             is_of_all: false,
             also: BTreeSet::new(),
+            is_contended: false,
             asked: Vec::new(),
+            unanswered: BTreeSet::new(),
             positions: Positions::new(),
         };
         self.requests.pending.insert(session, pending);
@@ -141,6 +154,7 @@ impl<S: Server> Locks<S> {
     /// Cancels a session's pending request, and releases its grants from this number on. `position` is behind the commit, or 0
     /// after a rollback.
     pub fn release(&mut self, session: Session, first: u64, position: Position) {
+        self.deadlocked_since.remove(&session);
         if let Some(pending) = self.requests.pending.remove(&session) {
             self.send_releases(pending.id, &pending.asked, 0);
         }
@@ -171,8 +185,8 @@ impl<S: Server> Locks<S> {
         pending.map(|(session, it)| (*session, &it.request, it.state, self.now - it.since))
     }
 
-    fn send_releases(&mut self, id: Id, granters: &[Node], position: Position) {
-        for granter in granters {
+    fn send_releases(&mut self, first: Id, granters: &[Node], position: Position) {
+        for (id, granter) in (first..).zip(granters) {
             self.send(*granter, Message::Release { id, position });
         }
     }
@@ -199,6 +213,7 @@ impl<S: Server> Locks<S> {
                 std::mem::take(&mut pending.asked),
             );
             (pending.state, pending.positions) = (RequestState::Closed, Positions::new());
+            pending.unanswered.clear();
             self.send_releases(id, &asked, 0);
         }
     }
@@ -209,12 +224,13 @@ impl<S: Server> Locks<S> {
             .copied()
             .filter(|it| self.is_present(*it))
             .collect();
-        let Some(session) = self.requests.session_of(id) else {
+        let Some((session, place)) = self.requests.find(id) else {
             return;
         };
         let Some(pending) = self.requests.pending.get_mut(&session) else {
             return;
         };
+        pending.unanswered.remove(&place);
         merge_positions(&mut pending.positions, positions);
         if also.is_subset(&pending.granters) {
             self.ask_next(session);
@@ -225,8 +241,15 @@ impl<S: Server> Locks<S> {
     }
 
     pub(crate) fn take_refusal(&mut self, id: Id) {
-        if let Some(session) = self.requests.session_of(id) {
-            self.fail_request(session, Reply::Busy);
+        let Some((session, _)) = self.requests.find(id) else {
+            return;
+        };
+        match self.requests.pending.get_mut(&session) {
+            Some(pending) if pending.request.waits => {
+                pending.is_contended = true;
+                self.restart_request(session);
+            }
+            Some(_) | None => self.fail_request(session, Reply::Busy),
         }
     }
 
@@ -251,16 +274,18 @@ impl<S: Server> Locks<S> {
         let Some(mut pending) = self.requests.pending.remove(&session) else {
             return;
         };
-        let Request { author, row, .. } = &pending.request;
+        let Request { author, rows, .. } = &pending.request;
         let is_unknown = author.is_none_or(|author| author != self.me && !self.is_present(author));
-        pending.is_of_all |=
-            is_unknown || !row.key.is_empty() && self.reservations.is_doubted(&row.table);
+        pending.is_of_all |= is_unknown
+            || rows
+                .iter()
+                .any(|(row, _)| self.reservations.is_doubted(&row.table));
         let mut others = if pending.is_of_all {
             self.peers()
-        } else if row.key.is_empty() {
-            Vec::new()
         } else {
-            self.reservations.holders_of(row).collect()
+            rows.iter()
+                .flat_map(|(row, _)| self.reservations.holders_of(row))
+                .collect()
         };
         others.extend(author.iter().chain(&pending.also));
         pending.granters = others
@@ -269,6 +294,7 @@ impl<S: Server> Locks<S> {
             .chain([self.me])
             .collect();
         pending.id = self.next_id();
+        self.last_id += (rows.len() * pending.granters.len()) as Id;
         self.requests.pending.insert(session, pending);
         self.ask_next(session);
     }
@@ -277,21 +303,42 @@ impl<S: Server> Locks<S> {
         let Some(pending) = self.requests.pending.get_mut(&session) else {
             return;
         };
-        let Some(granter) = pending.granters.iter().nth(pending.asked.len()).copied() else {
-            (pending.state, self.requests.changed_at) = (RequestState::Applying, self.now);
-            return;
-        };
-        pending.state = RequestState::Asking(granter);
-        pending.asked.push(granter);
-        let Request { mode, waits, .. } = pending.request;
-        let ask = Ask {
-            id: pending.id,
-            session,
-            row: pending.request.row.clone(),
-            mode,
-            waits,
-        };
-        self.send(granter, Message::Ask(ask));
+        let (is_parallel, count) = (pending.is_parallel(), pending.granters.len());
+        let mut asks = Vec::new();
+        while is_parallel || pending.unanswered.is_empty() {
+            let place = pending.asked.len();
+            let next = pending
+                .request
+                .rows
+                .get(place / count)
+                .zip(pending.granters.iter().nth(place % count));
+            let Some(((row, mode), granter)) = next else {
+                break;
+            };
+            let (id, waits) = (
+                pending.id + place as Id,
+                pending.request.waits && !is_parallel,
+            );
+            asks.push((
+                *granter,
+                Ask {
+                    id,
+                    session,
+                    row: row.clone(),
+                    mode: *mode,
+                    waits,
+                },
+            ));
+            pending.asked.push(*granter);
+            pending.unanswered.insert(place);
+        }
+        match pending.unanswered.first() {
+            Some(place) => pending.state = RequestState::Asking(pending.asked[*place]),
+            None => (pending.state, self.requests.changed_at) = (RequestState::Applying, self.now),
+        }
+        for (granter, ask) in asks {
+            self.send(granter, Message::Ask(ask));
+        }
     }
 
     fn finish_request(&mut self, session: Session) {
@@ -315,6 +362,9 @@ impl<S: Server> Locks<S> {
             self.restart_request(session);
         } else if let Some(pending) = self.requests.pending.remove(&session) {
             let number = pending.request.number;
+            if let Some((row, _)) = pending.request.rows.first() {
+                self.note_commits(&row.table, &pending.positions);
+            }
             self.requests
                 .held
                 .insert((session, number), (pending.id, pending.asked));

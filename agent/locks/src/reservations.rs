@@ -3,8 +3,8 @@
 //! A reservation adds a granter, and blocks nobody. So taking and withdrawing one can't be part of a deadlock.
 
 use crate::{
-    Id, Locks, Message, Millis, Node, Position, Positions, Rows, Server, Table, Transaction,
-    merge_positions,
+    Id, Locks, Message, Millis, Mode, Node, Position, Positions, Request, Rows, Server, Session,
+    Table, Transaction, merge_positions,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,6 +36,8 @@ struct Own {
     since: Millis,
     /// It ends as soon as it is usable: see [`Locks::note_conflict`].
     is_transient: bool,
+    /// A transaction that needs many of its rows. While that runs, other nodes' requests don't end it.
+    kept_for: Option<Transaction>,
 }
 
 enum ForeignState {
@@ -103,10 +105,15 @@ impl Reservations {
             .map(|it| it.scope.table.clone())
     }
 
-    fn has_active(&self, scope: &Rows) -> bool {
-        self.own
-            .values()
-            .any(|it| it.scope == *scope && !matches!(it.state, OwnState::Draining(_)))
+    fn is_held_back(&self, scope: &Rows, now: Millis) -> bool {
+        self.backoffs
+            .get(scope)
+            .is_some_and(|(until, _)| now < *until)
+    }
+
+    fn active(&mut self, scope: &Rows) -> Option<&mut Own> {
+        let mut own = self.own.values_mut();
+        own.find(|it| it.scope == *scope && !matches!(it.state, OwnState::Draining(_)))
     }
 }
 
@@ -136,8 +143,40 @@ impl<S: Server> Locks<S> {
         }
     }
 
-    /// Counts a request for another node's row, and reserves the narrowest scope that has had many.
-    pub(crate) fn count_request(&mut self, row: &Rows) {
+    /// Takes note of a request for other nodes' rows, which may lead to a reservation.
+    pub(crate) fn count_request(&mut self, session: Session, request: &Request) {
+        for (row, mode) in &request.rows {
+            if !matches!(mode, Mode::Table(_)) && !request.bulk.iter().any(|it| it.contains(row)) {
+                self.count_row(row);
+            }
+        }
+        for scope in &request.bulk {
+            self.reserve_for(session, scope.clone());
+        }
+    }
+
+    /// Reserves a scope for a session's transaction, however often other nodes ask for its rows. Their reservations come first.
+    fn reserve_for(&mut self, session: Session, scope: Rows) {
+        let all = &mut self.reservations;
+        let is_held_back = all.is_held_back(&scope, self.now);
+        let is_taken = all
+            .foreign
+            .iter()
+            .any(|it| it.scope.contains(&scope) || is_held_back && scope.contains(&it.scope));
+        if !is_taken && all.active(&scope).is_none() && all.own.len() < RESERVED_MAX {
+            self.reserve(scope.clone(), false);
+        }
+        if let Some(own) = self.reservations.active(&scope) {
+            own.kept_for = self
+                .server
+                .users(&scope.table)
+                .into_iter()
+                .find(|it| it.session == session);
+        }
+    }
+
+    /// Reserves the narrowest scope that has had many requests.
+    fn count_row(&mut self, row: &Rows) {
         let (all, now) = (&mut self.reservations, self.now);
         if all.counts.len() > COUNTED_MAX {
             all.counts.clear();
@@ -155,19 +194,25 @@ impl<S: Server> Locks<S> {
         let Some(scope) = row.scopes().find(is_due) else {
             return;
         };
-        let is_held_back = all
-            .backoffs
-            .get(&scope)
-            .is_some_and(|(until, _)| now < *until);
-        if !is_held_back && !all.has_active(&scope) && all.own.len() < RESERVED_MAX {
+        if !all.is_held_back(&scope, now)
+            && all.active(&scope).is_none()
+            && all.own.len() < RESERVED_MAX
+        {
             self.reserve(scope, false);
         }
     }
 
     /// Another node asks for this row. Its own rows must not cost it a round trip for long.
-    pub(crate) fn yield_reservations(&mut self, row: &Rows) {
+    pub(crate) fn yield_reservations(&mut self, asker: Node, row: &Rows) {
+        // Two reservations of the same rows would make both nodes ask for each.
+        let has_reserved = self.reservations.holders_of(row).any(|it| it == asker);
         let yields = |it: &Own| {
-            it.scope.contains(row) && !it.is_transient && !matches!(it.state, OwnState::Draining(_))
+            let is_kept =
+                || !has_reserved && it.kept_for.is_some_and(|it| self.server.is_running(it));
+            it.scope.contains(row)
+                && !is_kept()
+                && !it.is_transient
+                && !matches!(it.state, OwnState::Draining(_))
         };
         let own = self.reservations.own.iter().filter(|(_, it)| yields(it));
         for (id, scope) in own
@@ -206,6 +251,7 @@ impl<S: Server> Locks<S> {
                 state,
                 since,
                 is_transient,
+                kept_for: None,
             },
         );
         self.reservations.changed_at = since;
@@ -238,10 +284,12 @@ impl<S: Server> Locks<S> {
     fn drain(&mut self, id: Id) {
         let own = self.reservations.own.get_mut(&id);
         if let Some(own) = own.filter(|it| !matches!(it.state, OwnState::Draining(_))) {
+            let mut users = Vec::new();
             if matches!(own.state, OwnState::Usable) {
                 self.server.set_usable(&own.scope, false);
+                users = self.server.users(&own.scope.table);
             }
-            own.state = OwnState::Draining(self.server.users(&own.scope.table));
+            own.state = OwnState::Draining(users);
             self.reservations.counts.remove(&own.scope);
             self.reservations.changed_at = self.now;
         }
@@ -365,9 +413,12 @@ impl<S: Server> Locks<S> {
                 if peers.iter().any(|it| self.is_present(*it)) || !self.has_applied_all(positions) {
                     return;
                 }
-                if own.is_transient {
-                    self.reservations.doubted.remove(&own.scope.table);
-                    self.server.unwatch(&own.scope);
+                let (scope, is_transient, positions) =
+                    (own.scope.clone(), own.is_transient, positions.clone());
+                self.note_commits(&scope.table, &positions);
+                if is_transient {
+                    self.reservations.doubted.remove(&scope.table);
+                    self.server.unwatch(&scope);
                     self.drain(id);
                 } else if let Some(own) = self.reservations.own.get_mut(&id) {
                     own.state = OwnState::Usable;
@@ -402,11 +453,7 @@ impl<S: Server> Locks<S> {
                 true
             }
             ForeignState::Withdrawn(position) if self.has_applied(it.holder, *position) => {
-                self.queues.note_commit(
-                    &it.scope.table,
-                    it.holder,
-                    (*position).min(self.server.visible(it.holder)),
-                );
+                self.note_commit(&it.scope.table, it.holder, *position);
                 self.server.unwatch(&it.scope);
                 false
             }

@@ -29,6 +29,21 @@ pub trait Server {
     /// The local sessions whose locks on this row conflict with `mode`.
     fn holders(&mut self, row: &Rows, mode: Mode) -> Vec<Session>;
 
+    /// Makes local sessions wait for another node's table lock. It doesn't wait for the present holders, and lets the streams pass.
+    fn block(&mut self, table: &Rows, mode: Mode);
+
+    /// Ends one block.
+    fn unblock(&mut self, table: &Rows, mode: Mode);
+
+    /// The sessions that wait for a block.
+    fn blocked_sessions(&mut self, table: &Rows, mode: Mode) -> Vec<Session>;
+
+    /// Fails such a session's wait, because it is part of a deadlock.
+    fn fail_blocked(&mut self, session: Session);
+
+    /// A peer's commit that has held locks of this table is visible, and was not known to be.
+    fn note_peer_commit(&mut self, table: &Table, peer: Node);
+
     /// The open transactions that have locked rows of this table, or are about to.
     fn users(&mut self, table: &Table) -> Vec<Transaction>;
 

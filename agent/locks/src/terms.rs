@@ -24,13 +24,10 @@ pub const STREAMS: Session = 0;
 /// Names a request or a reservation among those of its node.
 pub type Id = u64;
 
-/// A table's name, which is the same on all nodes.
+/// Names a set of locks, the same on all nodes. That is a table's rows, or what is locked like them, such as its unique values.
 pub type Table = Vec<u8>;
 
-/// The rows of a table whose keys begin with these values.
-///
-/// A lock names one row by its whole key. The lock with the empty key is the table's *intent lock*: its writers share it, and a migration
-/// takes it to pause them.
+/// The rows of a table whose keys begin with these values. A lock names one row by its whole key.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Rows {
     /// The table.
@@ -58,11 +55,6 @@ impl Rows {
         })
     }
 
-    /// The commit that the next holder of this lock must have. An intent lock only orders: its next holder may block that commit's replay.
-    pub(crate) fn awaited_position(&self, commit: Position) -> Position {
-        if self.key.is_empty() { 0 } else { commit }
-    }
-
     /// Is `other` among these rows?
     #[must_use]
     pub fn contains(&self, other: &Rows) -> bool {
@@ -70,7 +62,7 @@ impl Rows {
     }
 }
 
-/// PostgreSQL's modes of row locks, weakest first.
+/// PostgreSQL's modes of row locks, weakest first, and those of table locks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Mode {
     /// `FOR KEY SHARE`. Other nodes may change the row's author meanwhile, so its request names no author.
@@ -81,12 +73,24 @@ pub enum Mode {
     NoKeyUpdate,
     /// `FOR UPDATE`, `DELETE`, and an `UPDATE` of a unique value.
     Update,
+    /// The removal of a key that other rows may refer to. It conflicts only with the checks of foreign keys, which take `KeyShare`.
+    RemoveKey,
+    /// The lock of a whole table, from 1 for `ACCESS SHARE` to 8 for `ACCESS EXCLUSIVE`. Each granter takes it in its own server.
+    Table(u8),
 }
+
+/// For each mode of a table lock, a bit for each mode that it conflicts with. From "Table-Level Locks" in PostgreSQL's manual.
+const TABLE_CONFLICTS: [u16; 9] = [0, 0x100, 0x180, 0x1e0, 0x1f0, 0x1d8, 0x1f8, 0x1fc, 0x1fe];
 
 impl Mode {
     /// Must a lock in this mode wait for one in the other?
     #[must_use]
     pub fn conflicts_with(self, other: Mode) -> bool {
+        if let (Mode::Table(one), Mode::Table(other)) = (self, other) {
+            return TABLE_CONFLICTS[usize::from(one.min(8))] >> other.min(8) & 1 != 0;
+        } else if self.max(other) == Mode::RemoveKey {
+            return self.min(other) == Mode::KeyShare;
+        }
         let weakest = if self.min(other) == Mode::KeyShare {
             Mode::Update
         } else {
@@ -119,5 +123,27 @@ pub(crate) fn merge_positions(positions: &mut Positions, other: &Positions) {
     for (node, position) in other {
         let known = positions.entry(*node).or_default();
         *known = (*known).max(*position);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Mode;
+
+    #[test]
+    fn table_locks_conflict_as_in_the_manual() {
+        let manual = [
+            ".......X", "......XX", "....XXXX", "...XXXXX", "..XX.XXX", "..XXXXXX", ".XXXXXXX",
+            "XXXXXXXX",
+        ];
+        for (one, line) in (1..).zip(manual) {
+            for (other, mark) in (1..).zip(line.chars()) {
+                assert_eq!(
+                    Mode::Table(one).conflicts_with(Mode::Table(other)),
+                    mark == 'X',
+                    "{one} {other}"
+                );
+            }
+        }
     }
 }

@@ -47,10 +47,11 @@ pub extern "C-unwind" fn _PG_init() {
 
 /// Transaction callbacks run in the reverse of this order, which matters at a commit:
 ///
-/// 1. `session::notify` and `apply::conflicts` write first, so that the others see their writes.
-/// 2. `rows::local_writes`, `mesh::catalog_changes` and `locks` run after all callbacks that write.
-/// 3. `apply::order` gives the commit its position, and no later callback may fail.
-/// 4. `session::flow` delays the session last, when the others have completed the commit.
+/// 1. `session::mesh_locks` may wait, so it precedes all checks of leases.
+/// 2. `session::notify` and `apply::conflicts` write, so that the others see their writes.
+/// 3. `rows::local_writes`, `mesh::catalog_changes` and `locks` run after all callbacks that write.
+/// 4. `apply::order` gives the commit its position, and no later callback may fail.
+/// 5. `session::flow` delays the session last, when the others have completed the commit.
 fn install_hooks() {
     session::flow::install();
     mesh::flow::install();
@@ -94,4 +95,5 @@ fn install_hooks() {
     apply::conflicts::install();
     session::jobs::install();
     session::notify::install();
+    session::mesh_locks::install();
 }

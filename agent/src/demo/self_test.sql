@@ -138,6 +138,18 @@ SELECT id FROM item WHERE id IN (1, 2) ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKE
 -- n2 local
 COMMIT
 
+-- check: table locks and advisory locks across the nodes
+-- n2 local
+BEGIN; LOCK TABLE item; SELECT pg_advisory_xact_lock(7); INSERT INTO item VALUES (777, 'locked')
+-- n1 => error 55P03
+SET LOCAL lock_timeout = '100ms'; TABLE item
+-- n1 => f
+SELECT pg_try_advisory_xact_lock(7)
+-- n2 local
+COMMIT
+-- n1 => locked
+DELETE FROM item WHERE id = 777 RETURNING body
+
 -- check: a deadlock with the apply worker
 -- n2 local
 SET pgaa.row_locks = off; BEGIN; SELECT FROM item WHERE id = 2 FOR UPDATE

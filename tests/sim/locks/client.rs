@@ -101,10 +101,15 @@ impl Client {
         }
         (self.requests, self.is_asking) = (self.requests + 1, true);
         let began_at = self.began_at.cast_signed();
+        let is_bulk = self.plan.as_ref().is_some_and(|plan| plan.len() > 2);
         let request = Request {
             number: self.requests,
-            row: name,
-            mode,
+            bulk: name
+                .scopes()
+                .skip(row % 2)
+                .take(usize::from(is_bulk))
+                .collect(),
+            rows: vec![(name, mode)],
             author,
             waits: self.waits,
             began_at,

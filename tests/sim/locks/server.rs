@@ -136,6 +136,24 @@ impl Server for Model {
             .collect()
     }
 
+    fn block(&mut self, _table: &Rows, _mode: Mode) {
+        unreachable!("its clients lock no tables");
+    }
+
+    fn unblock(&mut self, _table: &Rows, _mode: Mode) {
+        unreachable!("nothing is blocked");
+    }
+
+    fn blocked_sessions(&mut self, _table: &Rows, _mode: Mode) -> Vec<Session> {
+        unreachable!("nothing is blocked");
+    }
+
+    fn fail_blocked(&mut self, _session: Session) {
+        unreachable!("nothing is blocked");
+    }
+
+    fn note_peer_commit(&mut self, _table: &Table, _peer: Node) {}
+
     fn users(&mut self, table: &Table) -> Vec<Transaction> {
         let users = self.used.iter().filter(|(_, it)| it == table);
         users

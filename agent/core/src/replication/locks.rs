@@ -37,12 +37,14 @@ pub struct LockPeer {
     pub state: String,
 }
 
-/// A session that waits for a row.
+/// A session that waits for a lock.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LockWait {
     /// Its process.
     pub pid: i32,
-    /// The schema of the row's table.
+    /// "row", "value", "reference", "table", "advisory" or "serializable".
+    pub kind: String,
+    /// The schema of the lock's table; empty if it has none.
     pub schema: String,
     /// That table.
     pub table: String,
@@ -65,9 +67,11 @@ pub struct LockBlocker {
     pub pid: i32,
 }
 
-/// The requests for other nodes' rows of one table.
+/// The requests for one kind of locks in one table.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TableTraffic {
+    /// As in [`LockWait`].
+    pub kind: String,
     /// Its schema.
     pub schema: String,
     /// Its name.

@@ -5,6 +5,7 @@ use super::participants::Participants;
 use super::survey;
 use futures_util::future::{join_all, try_join_all};
 use pgaa_base::events::EventKind;
+use pgaa_core::ids::NodeId;
 use pgaa_core::verify::{
     ComparisonFailure, Key, Orphans, OrphansFound, OrphansReport, RANGE_ROWS, Range, throttle_pause,
 };
@@ -32,10 +33,11 @@ pub async fn find_orphans(
     for batch in tables.chunks(survey::BATCH) {
         let open = survey::may_have_orphans(participants, batch).await;
         for group in survey::split_into_groups(participants.node(), &open, |table| table).await {
+            let nodes = participants.nodes();
             let found = join_all(
                 group
                     .iter()
-                    .map(|table| in_table(participants, table, eager)),
+                    .map(|table| in_table(participants, &nodes, table, eager)),
             );
             for (found, table) in found.await.into_iter().zip(group) {
                 match found {
@@ -57,8 +59,10 @@ pub async fn find_orphans(
     report
 }
 
-async fn in_table(
+/// Searches one table on these nodes, and records this node's orphans as incidents.
+pub(super) async fn in_table(
     participants: &Participants<'_>,
+    nodes: &[NodeId],
     table: &str,
     eager: bool,
 ) -> Result<OrphansFound, ComparisonFailure> {
@@ -67,7 +71,7 @@ async fn in_table(
     loop {
         let began = participants.node().clocks.mono();
         range.upto = range_bound(participants, table, &range).await?;
-        let calls = participants.nodes().into_iter().map(|of| {
+        let calls = nodes.iter().copied().map(|of| {
             let request = TableCompareRequest::Orphans(range.clone());
             request_one(participants, of, table, request)
         });
@@ -88,7 +92,7 @@ async fn in_table(
     }
     participants.fence().await?;
     let mut again = OrphansFound::default();
-    for (index, of) in participants.nodes().into_iter().enumerate() {
+    for (index, of) in nodes.iter().copied().enumerate() {
         let keys: Vec<Key> = found.keys_to_recheck(index).into_iter().collect();
         for batch in keys.chunks(BATCH) {
             let request = TableCompareRequest::OrphansAmong(batch.to_vec());
@@ -113,6 +117,10 @@ async fn range_bound(
     table: &str,
     range: &Range,
 ) -> Result<Option<Key>, ComparisonFailure> {
+    let has_key = participants.node().postgres.rows.has_key(table).await;
+    if !has_key.map_err(|error| ComparisonFailure(error.to_string()))? {
+        return Ok(None);
+    }
     let me = participants.me();
     let request = TableCompareRequest::Bound(range.clone(), RANGE_ROWS);
     let CompareAnswer::Bound(bound) = participants.compare(me, table, request).await? else {
@@ -123,7 +131,7 @@ async fn range_bound(
 
 async fn request_one(
     participants: &Participants<'_>,
-    of: pgaa_core::ids::NodeId,
+    of: NodeId,
     table: &str,
     request: TableCompareRequest,
 ) -> Result<Vec<Orphans>, ComparisonFailure> {

@@ -5,6 +5,7 @@
 use super::native;
 use crate::apply::failure;
 use crate::mesh::origin;
+use crate::pg::random_uuids;
 use crate::session::statement::event_triggers;
 use crate::session::{confine, copies, gate};
 use pgrx::pg_sys::{self, FmgrHookEventType};
@@ -26,9 +27,12 @@ pub fn install() {
 }
 
 unsafe extern "C-unwind" fn needs_hook(function: pg_sys::Oid) -> bool {
-    event_triggers::is_users(function) || confine::is_watched(function) || native::find_replacement(function).is_some()
-// SAFETY: passes the call on.
-|| unsafe { NEXT_NEEDS_HOOK.is_some_and(|next| next(function)) }
+    let is_wrapped = event_triggers::is_users(function)
+        || confine::is_watched(function)
+        || native::find_replacement(function).is_some()
+        || random_uuids::is_generator(function);
+    // SAFETY: passes the call on.
+    is_wrapped || unsafe { NEXT_NEEDS_HOOK.is_some_and(|next| next(function)) }
 }
 
 unsafe extern "C-unwind" fn around_call(
@@ -45,6 +49,7 @@ unsafe extern "C-unwind" fn around_call(
     };
     if event == FmgrHookEventType::FHET_START {
         // Each one wraps the result of the previous one.
+        random_uuids::wrap_generator(function);
         native::replace_body(function);
         confine::wrap_function(function);
         event_triggers::wrap_trigger(function);

@@ -59,7 +59,7 @@ fn function_by_name(name: &[u8]) -> Option<Function> {
         b"is_unseen" if worker::applies_for_mesh() => crate::apply::order::is_unseen,
         b"adopt_settings" => statement::calls::adopt_settings,
         b"close_statement" => statement::calls::close_statement,
-        b"pause_remote_writers" => statement::calls::pause_remote_writers,
+        b"lock_changed_tables" => statement::calls::lock_changed_tables,
         b"has_queried" => statement::queried::has_queried,
         b"describe" => statement::calls::describe_statement,
         b"statement_depth" => statement::calls::statement_depth,

@@ -2,7 +2,9 @@
 
 use crate::apply::lock_policy;
 use crate::pg::tree::Tree;
-use crate::session::{analyze, confine, home, large_objects, notify, scaffolding, statement};
+use crate::session::{
+    analyze, confine, home, large_objects, mesh_locks, notify, scaffolding, statement,
+};
 use pgrx::pg_sys;
 use pgrx::pg_sys::NodeTag::{
     T_AlterOwnerStmt, T_CommentStmt, T_CreatedbStmt, T_GrantStmt, T_NotifyStmt,
@@ -57,6 +59,7 @@ unsafe extern "C-unwind" fn utility_hook(
     }
     confine::statements::check_statement(tree);
     scaffolding::guard::check_statement(tree);
+    mesh_locks::before_statement(tree);
     let shared_roles = home::roles::count_shared_roles(tree);
     // SAFETY: the same. After an error the rollback removes the statement from the stack.
     let entered = unsafe { statement::stack::enter_statement(planned, text, context) };
@@ -87,6 +90,7 @@ unsafe extern "C-unwind" fn utility_hook(
     if is_top_level {
         crate::session::copies::note_top_level(None);
     }
+    mesh_locks::after_statement(tag);
     match tag {
         T_VacuumStmt => analyze::note_statement(tree, is_top_level),
         T_CreatedbStmt => crate::session::databases::warn_unreplicated(),

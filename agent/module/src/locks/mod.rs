@@ -1,16 +1,23 @@
-//! Row locks that hold across nodes: see `docs/design/row-locks.md`. The crate `pgaa-locks` has the protocol.
+//! Locks that hold across nodes: see `docs/design/row-locks.md`. The crate `pgaa-locks` has the protocol.
 //!
-//! Sessions decide in `acquire.rs` whether they may lock a row at once. Otherwise they ask the lock worker, which talks to the peers.
+//! Sessions decide in `acquire.rs` whether they may take a lock at once. Otherwise they ask the lock worker, which talks to the peers.
 
 pub mod acquire;
+pub mod advisory;
 pub mod conflicts;
+pub mod generated;
+pub mod heap;
+pub mod known_tables;
 pub mod moves;
 mod names;
 pub mod pipe;
 pub mod queues;
 pub mod report;
+pub mod serializable;
 mod shared;
+pub mod tables;
 mod transaction;
+pub mod values;
 pub mod worker;
 
 use crate::mesh::{flow, scope};
@@ -32,7 +39,10 @@ pub fn install() {
         GucContext::Userset,
         GucFlags::default(),
     );
+    advisory::install();
+    known_tables::install();
     names::install();
+    pg::index::install();
     queues::install();
     shared::install();
     transaction::install();
@@ -52,8 +62,15 @@ fn now_ms() -> Millis {
     pg::boot_time_ms()
 }
 
-/// PostgreSQL numbers the modes in the same order.
+/// PostgreSQL numbers the first four in the same order.
+const ROW_MODES: [Mode; 5] = [
+    Mode::KeyShare,
+    Mode::Share,
+    Mode::NoKeyUpdate,
+    Mode::Update,
+    Mode::RemoveKey,
+];
+
 fn mode_of(mode: LockTupleMode::Type) -> Mode {
-    [Mode::KeyShare, Mode::Share, Mode::NoKeyUpdate, Mode::Update]
-        [mode.min(pg_sys::LockTupleMode::LockTupleExclusive) as usize]
+    ROW_MODES[mode.min(pg_sys::LockTupleMode::LockTupleExclusive) as usize]
 }

@@ -3,22 +3,24 @@
 //! Each part of a key begins with its type. The value of a built-in type follows as it is stored, because its text depends on
 //! settings. Other types may store OIDs, so their text follows. A row without such a key is named by a hash of its values.
 
-use crate::mesh::own_function::find_own_function;
+use super::known_tables;
+use super::values::UniqueValues;
 use crate::pg::scratch::Scratch;
 use crate::pg::{self, Relation, Row};
 use crate::rows::cache::{Cache, forget, get_or_load};
-use crate::rows::{Column, Table, Values, shape};
+use crate::rows::{Column, Table, Values};
 use pgaa_locks::Rows;
 use pgrx::pg_sys::{self, Oid};
+use std::cell::OnceCell;
 use std::ffi::CString;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash, Hasher};
 use std::rc::Rc;
 
 /// A longer key is hashed, so that a request fits into its mailbox.
-const KEY_BYTES_MAX: usize = 400;
+pub const KEY_BYTES_MAX: usize = 400;
 
 /// Stand for a part that is a hash, and for one that is the text of a type that isn't built in.
-const HASH: [u8; 4] = [0; 4];
+pub const HASH: [u8; 4] = [0; 4];
 const TEXT: [u8; 4] = [0xff; 4];
 
 /// The types that enter such a hash. Their values have the same bytes on all nodes.
@@ -35,22 +37,126 @@ const HASHED_TYPES: [Oid; 10] = [
     pg_sys::VARCHAROID,
 ];
 
-/// A table whose row locks hold across nodes.
-pub struct LockedTable {
-    pub rows: Rows,
-    pub hash: u64,
-    /// Partitions have that of their root.
-    pub intent: Name,
-    /// The numbers of its key's columns; empty if a granter can't look its rows up.
-    key: Vec<i16>,
+/// What a lock protects. The protocol takes each kind of each table for a table of its own.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    Row,
+    /// An entry of a unique index or an exclusion constraint.
+    Value,
+    /// The existence of a row that foreign keys refer to.
+    Reference,
+    Table,
+    /// These two belong to no table.
+    Advisory,
+    Serializable,
 }
 
-/// A row, with the hashes that stand for it in shared memory.
+const KINDS: [(Kind, &str); 6] = [
+    (Kind::Row, "row"),
+    (Kind::Value, "value"),
+    (Kind::Reference, "reference"),
+    (Kind::Table, "table"),
+    (Kind::Advisory, "advisory"),
+    (Kind::Serializable, "serializable"),
+];
+
+impl Kind {
+    pub fn of(table: &[u8]) -> Kind {
+        table
+            .last()
+            .and_then(|it| KINDS.get(usize::from(*it)))
+            .map_or(Kind::Row, |it| it.0)
+    }
+
+    pub fn name(self) -> &'static str {
+        KINDS[self as usize].1
+    }
+
+    /// The locks of this kind in a table, or with the invalid OID in none.
+    pub fn in_table(self, table: Oid) -> Space {
+        let names = if table == Oid::INVALID {
+            Default::default()
+        } else {
+            pg::relation_names(table)
+        };
+        Space::new([names.join(&0), vec![0, self as u8]].concat())
+    }
+}
+
+/// The locks of one kind in one table.
+pub struct Space {
+    pub table: Vec<u8>,
+    pub hash: u64,
+    /// The same for all kinds in the table.
+    pub commits: u64,
+}
+
+impl Space {
+    pub fn new(table: Vec<u8>) -> Space {
+        let commits = hash_parts(&table[..table.len().saturating_sub(1)], &[]);
+        let hash = hash_parts(&table, &[]);
+        Space {
+            hash,
+            commits: if Kind::of(&table) == Kind::Serializable {
+                hash
+            } else {
+                commits
+            },
+            table,
+        }
+    }
+
+    pub fn name(&self, key: Vec<Vec<u8>>) -> Name {
+        let value = if key.len() > 1 {
+            hash_parts(&self.table, &key[..1])
+        } else {
+            self.hash
+        };
+        let row = Rows {
+            table: self.table.clone(),
+            key,
+        };
+        Name {
+            hash: hash_of(&row),
+            scopes: [value, self.hash],
+            commits: self.commits,
+            row,
+        }
+    }
+
+    /// The name of something that a granter can't look up.
+    pub fn name_by_number(&self, number: u64) -> Name {
+        self.name(vec![hashed_part(number)])
+    }
+}
+
+/// A table whose locks hold across nodes.
+pub struct LockedTable {
+    pub rows: Space,
+    /// `None` unless a foreign key refers to it.
+    references: Option<Space>,
+    /// The numbers of its key's columns; empty if a granter can't look its rows up.
+    key: Vec<i16>,
+    /// Does reading a key allocate nothing in PostgreSQL's memory?
+    is_by_value: bool,
+    /// Read at the first write that needs them.
+    pub unique: OnceCell<UniqueValues>,
+}
+
+/// A lock, with the hashes that stand for it in shared memory.
 pub struct Name {
     pub row: Rows,
     pub hash: u64,
     /// Those of [`Rows::scopes`].
     pub scopes: [u64; 2],
+    /// See [`Space::commits`].
+    pub commits: u64,
+}
+
+impl Name {
+    pub fn kind(&self) -> Kind {
+        Kind::of(&self.row.table)
+    }
 }
 
 thread_local! {
@@ -66,28 +172,20 @@ pub fn install() {
 }
 
 fn hash_parts(table: &[u8], key: &[Vec<u8>]) -> u64 {
-    BuildHasherDefault::<DefaultHasher>::default().hash_one((table, key))
+    hash_any((table, key))
+}
+
+/// The same on all nodes.
+pub fn hash_any(value: impl Hash) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::default().hash_one(value)
+}
+
+pub fn hashed_part(hash: u64) -> Vec<u8> {
+    [&HASH[..], &hash.to_le_bytes()].concat()
 }
 
 pub fn hash_of(rows: &Rows) -> u64 {
     hash_parts(&rows.table, &rows.key)
-}
-
-pub fn table_name(table: Oid) -> Vec<u8> {
-    pg::relation_names(table).join(&0)
-}
-
-/// The lock that a table's writers share.
-pub fn intent_of(table: Oid) -> Name {
-    let row = Rows::of_table(table_name(
-        pg::partition_ancestors(table).pop().unwrap_or(table),
-    ));
-    let hash = hash_of(&row);
-    Name {
-        row,
-        hash,
-        scopes: [hash; 2],
-    }
 }
 
 /// The schema and the name.
@@ -111,12 +209,10 @@ pub fn find_table(table: &[u8]) -> Oid {
 /// `None` if the table's row locks stay on this node.
 pub fn locked_table(table: &Relation) -> Option<Rc<LockedTable>> {
     let load = || {
-        let function = find_own_function(c"has_row_locks", &[pg_sys::OIDOID])?;
-        // SAFETY: the function takes an OID, and never returns null.
-        let has_locks = pg::with_latest_snapshot(|| unsafe {
-            pg_sys::OidFunctionCall1Coll(function, Oid::INVALID, table.oid().into())
-        });
-        (has_locks.value() != 0).then(|| Rc::new(LockedTable::new(table)))
+        Some(Rc::new(LockedTable::new(
+            table,
+            known_tables::key_if_locked(table)?,
+        )))
     };
     let is_logged =
         table.class().relpersistence.to_ne_bytes() == [pg_sys::RELPERSISTENCE_PERMANENT];
@@ -126,16 +222,10 @@ pub fn locked_table(table: &Relation) -> Option<Rc<LockedTable>> {
 }
 
 impl LockedTable {
-    pub fn new(table: &Relation) -> LockedTable {
-        let (rows, mut key) = (
-            Rows::of_table(table_name(table.oid())),
-            shape::key_numbers(table),
-        );
+    /// `key` has the numbers of its key's columns.
+    pub fn new(table: &Relation, mut key: Vec<i16>) -> LockedTable {
         // The text of a composite value or a range depends on settings.
-        let is_plain = |it: Oid| {
-            // SAFETY: a catalog lookup.
-            is_built_in(it) || b"be".contains(&unsafe { pg_sys::get_typtype(it) }.to_ne_bytes()[0])
-        };
+        let is_plain = |it: Oid| !pg::has_local_values(it) || pg::is_enum(it);
         // SAFETY: the table is a heap, and only its columns are read.
         if unsafe { Table::new(table) }
             .columns()
@@ -144,15 +234,40 @@ impl LockedTable {
             key.clear();
         }
         LockedTable {
-            hash: hash_of(&rows),
-            intent: intent_of(table.oid()),
-            rows,
+            rows: Kind::Row.in_table(table.oid()),
+            references: table
+                .is_referenced()
+                .then(|| Kind::Reference.in_table(table.oid())),
+            unique: OnceCell::new(),
+            is_by_value: !key.is_empty()
+                && table
+                    .columns()
+                    .iter()
+                    .all(|it| !key.contains(&it.attnum) || it.attbyval && is_built_in(it.atttypid)),
             key,
         }
     }
 
     /// The name of one of its rows.
     pub fn name(&self, row: Row) -> Name {
+        self.rows.name(self.key_of(row))
+    }
+
+    pub fn is_referenced(&self) -> bool {
+        self.references.is_some()
+    }
+
+    /// The name of the references to a row. Without a key, any update would change that, so all rows have one.
+    pub fn reference_name(&self, row: Row) -> Option<Name> {
+        let space = self.references.as_ref()?;
+        Some(if self.key.is_empty() {
+            space.name_by_number(0)
+        } else {
+            space.name(self.key_of(row))
+        })
+    }
+
+    fn key_of(&self, row: Row) -> Vec<Vec<u8>> {
         // SAFETY: the table is a heap.
         let table = unsafe { Table::new(row.table()) };
         let part = |number: &i16| {
@@ -167,30 +282,11 @@ impl LockedTable {
                 key.filter(|key| (1..=KEY_BYTES_MAX).contains(&key.iter().map(Vec::len).sum()));
             key.unwrap_or_else(|| vec![self.hash_values(&table, row)])
         };
-        // SAFETY: the result is Rust's own value.
-        self.with_key(unsafe { Scratch::new(c"pgaa row name").run(parts) })
-    }
-
-    /// The name of something that has a number instead of a key.
-    pub fn name_by_number(&self, number: u64) -> Name {
-        self.with_key(vec![[&HASH[..], &number.to_le_bytes()].concat()])
-    }
-
-    fn with_key(&self, key: Vec<Vec<u8>>) -> Name {
-        let value = if key.len() > 1 {
-            hash_parts(&self.rows.table, &key[..1])
-        } else {
-            self.hash
-        };
-        let row = Rows {
-            table: self.rows.table.clone(),
-            key,
-        };
-        Name {
-            hash: hash_of(&row),
-            scopes: [value, self.hash],
-            row,
+        if self.is_by_value {
+            return parts();
         }
+        // SAFETY: the result is Rust's own value.
+        unsafe { Scratch::new(c"pgaa row name").run(parts) }
     }
 
     /// Nodes may have their columns in different orders. Nulls and long texts are left out.
@@ -218,20 +314,14 @@ impl LockedTable {
             .filter(counts)
             .filter_map(hash)
             .fold(0, u64::wrapping_add);
-        [&HASH[..], &sum.to_le_bytes()].concat()
+        hashed_part(sum)
     }
 
     /// The key of a row of this table. `None` if the other node's table has another key.
     pub fn parse_key<'a>(&self, table: &'a Table, row: &Rows) -> Option<Values<'a>> {
         let value = |(number, part): (&i16, &Vec<u8>)| {
             let column = table.columns().find(|it| it.number == *number)?;
-            let bytes = part.strip_prefix(&type_tag(column))?;
-            let value = if is_built_in(column.type_oid) {
-                column.parse_image(bytes)?
-            } else {
-                column.parse(&CString::new(bytes).ok()?)
-            };
-            Some((column, Some(value)))
+            Some((column, Some(decode_value(column, part)?)))
         };
         (self.key.len() == row.key.len())
             .then(|| self.key.iter().zip(&row.key).map(value).collect())?
@@ -255,11 +345,21 @@ fn type_tag(column: &Column) -> [u8; 4] {
     }
 }
 
-fn encode_value(column: &Column, value: pg_sys::Datum) -> Option<Vec<u8>> {
+pub fn encode_value(column: &Column, value: pg_sys::Datum) -> Option<Vec<u8>> {
     let bytes = if is_built_in(column.type_oid) {
         column.image(Some(value))?
     } else {
         column.text_of(Some(value))?.into_bytes()
     };
     Some([&type_tag(column)[..], &bytes].concat())
+}
+
+/// `None` if the other node's column has another type.
+pub fn decode_value(column: &Column, part: &[u8]) -> Option<pg_sys::Datum> {
+    let bytes = part.strip_prefix(&type_tag(column))?;
+    if is_built_in(column.type_oid) {
+        column.parse_image(bytes)
+    } else {
+        Some(column.parse(&CString::new(bytes).ok()?))
+    }
 }

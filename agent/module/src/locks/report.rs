@@ -28,6 +28,9 @@ struct Counts {
 /// The requests for other nodes' rows since the worker's start.
 #[derive(Default)]
 pub struct Traffic {
+    /// The peers that are present, and the wall-clock time at which one last became so.
+    present: BTreeSet<Node>,
+    returned_at: i64,
     total: Counts,
     tables: BTreeMap<Table, Counts>,
     /// The table, the start, and whether the row is another node's.
@@ -35,10 +38,18 @@ pub struct Traffic {
 }
 
 impl Traffic {
+    pub fn note_peer(&mut self, peer: Node, state: PeerState) {
+        if state != PeerState::Present {
+            self.present.remove(&peer);
+        } else if self.present.insert(peer) {
+            self.returned_at = pg::now();
+        }
+    }
+
     pub fn note_request(&mut self, session: Session, request: &Request, me: Node, now: Millis) {
         self.pending.insert(
             session,
-            (request.row.table.clone(), now, request.author != Some(me)),
+            (table_of(request), now, request.author != Some(me)),
         );
     }
 
@@ -72,9 +83,19 @@ fn node_json(node: Node) -> Json {
     json::text(format!("{node:08x}"))
 }
 
-fn table_fields(table: &Table) -> [(&'static str, Json); 2] {
+/// Empty for a session that only waits until this server has caught up.
+fn table_of(request: &Request) -> Table {
+    request
+        .rows
+        .first()
+        .map(|(row, _)| row.table.clone())
+        .unwrap_or_default()
+}
+
+fn table_fields(table: &Table) -> [(&'static str, Json); 3] {
     let [schema, name] = names::split_name(table).unwrap_or_default();
     [
+        ("kind", json::text(names::Kind::of(table).name())),
         ("schema", json::text(schema.as_bytes())),
         ("table", json::text(name.as_bytes())),
     ]
@@ -95,6 +116,7 @@ fn describe(locks: &mut Locks<impl Server>, traffic: &Traffic) -> Json {
         .into_iter()
         .chain(locks.peer_waits())
         .collect();
+    let me = locks.node();
     let request = |(session, request, state, age): (Session, &Request, RequestState, Millis)| {
         let (state, granter) = match state {
             RequestState::Closed => ("catching_up", json::null()),
@@ -103,7 +125,7 @@ fn describe(locks: &mut Locks<impl Server>, traffic: &Traffic) -> Json {
         };
         let own = waits
             .iter()
-            .filter(|it| (it.waiter.node, it.waiter.session) == (locks.node(), session));
+            .filter(|it| (it.waiter.node, it.waiter.session) == (me, session));
         let blockers = own.take(10).map(|it| {
             json::object([
                 ("node", node_json(it.blocker.node)),
@@ -119,7 +141,7 @@ fn describe(locks: &mut Locks<impl Server>, traffic: &Traffic) -> Json {
         json::object(
             fields
                 .into_iter()
-                .chain(table_fields(&request.row.table))
+                .chain(table_fields(&table_of(request)))
                 .chain([("blockers", json::array(blockers))]),
         )
     };
@@ -136,6 +158,7 @@ fn describe(locks: &mut Locks<impl Server>, traffic: &Traffic) -> Json {
     };
     let lists = [
         ("waiting", json::plain(requests.len())),
+        ("returned_at", json::plain(traffic.returned_at)),
         ("peers", json::array(locks.peer_states().map(peer))),
         (
             "waits",

@@ -1,5 +1,6 @@
 //! What sessions and the lock worker share. A session that needs no request only reads and writes atomics here.
 
+use super::known_tables::KnownTable;
 use crate::mesh::streams::Inline;
 use crate::pg::processes;
 use crate::pg::shared_memory::{self, Area};
@@ -9,11 +10,13 @@ use std::cell::UnsafeCell;
 use std::ffi::c_void;
 use std::ptr::null_mut;
 use std::sync::atomic::{
-    AtomicBool, AtomicI32, AtomicI64, AtomicU32, AtomicU64, AtomicUsize, Ordering::SeqCst,
+    AtomicBool, AtomicI32, AtomicI64, AtomicU32, AtomicU64, AtomicUsize,
+    Ordering::{Release, SeqCst},
 };
 
-/// The size of an encoded request or reply.
-const MESSAGE_BYTES_MAX: usize = 800;
+/// The sizes of an encoded request and reply.
+pub const REQUEST_BYTES_MAX: usize = 16 << 10;
+const REPLY_BYTES_MAX: usize = 800;
 
 const REPORT_BYTES_MAX: usize = 256 << 10;
 
@@ -53,8 +56,15 @@ pub struct Shared {
     pub usable: Hashed<AtomicU64, 8_191>,
     /// For each table, the end of the last commit that has held rows of it.
     pub last_commits: Hashed<AtomicU64, 4_093>,
+    /// The end of the last commit of any application.
+    pub last_commit: AtomicU64,
+    /// The wall-clock time by which the last serializable commit of a peer was visible.
+    pub serialized_at: AtomicI64,
+    /// For each origin, a local transaction that is not older than that commit of it; or 0.
+    pub serialized_xids: Hashed<AtomicU32, 251>,
     /// The tables in which apply workers have found conflicts, until the worker takes them.
     pub conflicts: Hashed<AtomicU32, 61>,
+    pub known_tables: Hashed<Guarded<KnownTable>, 2_039>,
     /// See `moves.rs`.
     pub movers: Hashed<AtomicU32, 4_093>,
     /// The wall-clock time at which the last absence of any peer ended; `i64::MAX` while one lasts.
@@ -69,15 +79,17 @@ pub struct Shared {
 pub struct Slot {
     /// Names its transaction from the first row lock on; 0 otherwise.
     pub serial: AtomicU64,
-    /// The row that it is about to lock in the heap, as [`with_mode`] encodes it; or 0.
-    pub entering: AtomicU64,
     /// May its commit be visible, although `last_commits` lacks it?
     pub is_committing: AtomicBool,
     pub has_mail: AtomicBool,
-    /// A bit for each row that it holds, and that a granter can't look up.
-    pub unindexed: Hashed<AtomicU64, 8>,
-    /// A bit for each table whose intent lock it has.
-    pub intents: Hashed<AtomicU64, 8>,
+    /// Its process ID while it may hold advisory locks beyond its transaction.
+    pub advisory_pid: AtomicI32,
+    /// The tables in which its transaction takes locks.
+    pub tables: Filter,
+    /// The locks that it is about to take in this server, as [`with_mode`] names them.
+    pub entering: Filter,
+    /// Those that it holds, and that a granter can't look up.
+    pub unindexed: Filter,
     pub mailbox: Guarded<Mailbox>,
 }
 
@@ -85,13 +97,13 @@ pub struct Slot {
 #[derive(Default)]
 pub struct Mailbox {
     /// The session's last request, until the worker takes it.
-    pub request: Option<(i32, Inline<u8, MESSAGE_BYTES_MAX>)>,
+    pub request: Option<(i32, Inline<u8, REQUEST_BYTES_MAX>)>,
     /// It releases its grants from this number on, at this position. The worker takes that before the request.
     pub release: Option<(u64, Position)>,
     /// Has the transaction that releases them been prepared?
     pub is_prepared: bool,
     /// The number of a request, and the reply to it.
-    pub reply: Option<(u64, Inline<u8, MESSAGE_BYTES_MAX>)>,
+    pub reply: Option<(u64, Inline<u8, REPLY_BYTES_MAX>)>,
 }
 
 /// A value under the one lightweight lock of this file.
@@ -172,27 +184,41 @@ pub fn is_worker_ready() -> bool {
     shared().worker_place.load(SeqCst) != 0
 }
 
-/// A row's hash with the mode in its lowest bits.
+/// The hash of a row's lock in one mode.
 pub fn with_mode(row: u64, mode: Mode) -> u64 {
-    row & !3 | mode as u64
+    let number = super::ROW_MODES
+        .iter()
+        .position(|it| *it == mode)
+        .unwrap_or(0);
+    row.wrapping_add(0x9e37_79b9_7f4a_7c15_u64.wrapping_mul(number as u64))
 }
 
-impl Slot {
-    /// The word and the bit that show a lock which isn't in the heap.
-    pub fn bit(&self, hash: u64, is_intent: bool) -> (&AtomicU64, u64) {
-        (
-            if is_intent {
-                &self.intents
-            } else {
-                &self.unindexed
-            }
-            .at(hash),
-            1 << (hash >> 58),
-        )
+/// A Bloom filter that only its slot's process changes.
+pub struct Filter(Hashed<AtomicU64, 128>);
+
+/// The bits that an insert has set. Undo them in reverse order.
+pub struct Inserted(&'static AtomicU64, u64);
+
+impl Filter {
+    fn bits(&self, hash: u64) -> (&AtomicU64, u64) {
+        (self.0.at(hash), 1 << (hash >> 58) | 1 << (hash >> 52 & 63))
     }
 
-    pub fn has_bit(&self, hash: u64, is_intent: bool) -> bool {
-        let (word, bit) = self.bit(hash, is_intent);
-        word.load(SeqCst) & bit != 0
+    pub fn contains(&self, hash: u64) -> bool {
+        let (word, bits) = self.bits(hash);
+        word.load(SeqCst) & bits == bits
+    }
+
+    /// `None` if it had all bits.
+    pub fn insert(&'static self, hash: u64) -> Option<Inserted> {
+        let (word, bits) = self.bits(hash);
+        let new = bits & !word.fetch_or(bits, SeqCst);
+        (new != 0).then_some(Inserted(word, new))
+    }
+}
+
+impl Inserted {
+    pub fn undo(self) {
+        self.0.store(self.0.load(SeqCst) & !self.1, Release);
     }
 }

@@ -1,40 +1,50 @@
 //! The current transaction's part in the locks: its requests, and what it releases at its end or at a savepoint.
 
-use super::names::Name;
-use super::shared::{own_slot, shared, wake_worker, with_mode};
+use super::acquire::Lock;
+use super::names::{Kind, Name};
+use super::shared::{Inserted, own_slot, shared, wake_worker, with_mode};
 use super::{now_ms, worker};
+use crate::mesh::scope;
 use crate::mesh::streams::Inline;
 use crate::pg;
-use pgaa_locks::{Granters, Mode, Node, Position, Reply, Request};
+use pgaa_locks::{Granters, Mode, Node, Position, Reply, Request, Rows};
 use pgrx::pg_sys::{self, SubTransactionId, XactEvent};
 use std::cell::{Cell, RefCell};
+use std::collections::HashMap;
 use std::sync::atomic::Ordering::SeqCst;
 
 /// A waiting session checks this often whether the worker still runs.
 const CHECK_MS: u64 = 100;
 
-/// The last grant. The transaction has locked the rows of its earlier ones in the heap.
-#[derive(Clone)]
-pub struct Grant {
+/// A statement that has asked for so many rows in a scope reserves it. That costs the other nodes little for unique values, because they
+/// ask for those anyway.
+const BULK_VALUES: usize = 2;
+const BULK_ROWS: usize = 8;
+
+/// A statement counts its requests in so many scopes.
+const COUNTED_MAX: usize = 1_000;
+
+/// The last grant. The transaction has taken the locks of its earlier ones in this server.
+struct Grant {
     number: u64,
     generation: u64,
-    pub row: u64,
-    pub mode: Mode,
-    pub granters: Granters,
+    locks: HashMap<u64, Mode>,
+    granters: Granters,
 }
 
 #[derive(Default)]
 struct State {
-    /// The hashes of the tables in which it has locked rows.
-    tables: Vec<u64>,
+    /// The tables in which it takes locks: their hashes, their entries in `last_commits`, and their bits.
+    tables: Vec<(u64, u64, Option<Inserted>)>,
     /// The hashes of the reservations that it has used.
     reservations: Vec<u64>,
     /// The first request of each subtransaction that has made one.
     requests: Vec<(SubTransactionId, u64)>,
-    /// The hashes whose bits it has set in its slot, and whether they are of intent locks.
-    bits: Vec<(SubTransactionId, u64, bool)>,
-    /// The intent locks that it has, or has tried to take.
-    intents: Vec<(SubTransactionId, u64, Mode)>,
+    /// Its bits in the slot's other two filters.
+    entering: Vec<Inserted>,
+    unindexed: Vec<(SubTransactionId, Inserted)>,
+    /// The start of the last statement with a request, and for how many locks that has asked in each scope.
+    asked: (pg_sys::TimestampTz, HashMap<u64, usize>),
     grant: Option<Grant>,
 }
 
@@ -66,79 +76,151 @@ pub fn begin() {
     }
 }
 
-/// Notes that the transaction locks rows of this table. Returns whether a reservation covers the row.
-pub fn use_table(name: &Name) -> bool {
+/// Has the transaction written to a table with locks, or taken any?
+pub fn is_active() -> bool {
+    IS_ACTIVE.get()
+}
+
+/// Shows granters that the transaction is about to take these locks. Returns the argument of [`withdraw`].
+pub fn announce(locks: &[Lock]) -> usize {
+    begin();
+    let slot = own_slot();
     STATE.with_borrow_mut(|state| {
-        let [_, table] = name.scopes;
-        if !state.tables.iter().rev().any(|it| *it == table) {
-            state.tables.push(table);
+        let before = state.entering.len();
+        for Lock { name, mode, .. } in locks {
+            let [_, table] = name.scopes;
+            if !state.tables.iter().rev().any(|it| it.0 == table) {
+                state
+                    .tables
+                    .push((table, name.commits, slot.tables.insert(table)));
+            }
+            state
+                .entering
+                .extend(slot.entering.insert(with_mode(name.hash, *mode)));
         }
-        if name.row.key.is_empty() {
-            return false;
-        }
-        if name
-            .scopes
+        before
+    })
+}
+
+pub fn withdraw(announced: usize) {
+    STATE.with_borrow_mut(|state| {
+        state
+            .entering
+            .drain(announced..)
+            .rev()
+            .for_each(Inserted::undo)
+    });
+}
+
+/// Withdraws all announcements. From now on this server shows whether the transaction holds those locks.
+pub fn leave() {
+    if IS_ACTIVE.get() {
+        withdraw(0);
+    }
+}
+
+pub fn has_reservation(name: &Name) -> bool {
+    STATE.with_borrow(|state| {
+        name.scopes
             .iter()
             .any(|scope| state.reservations.contains(scope))
-        {
-            return true;
-        }
+    })
+}
+
+/// Does a reservation cover an announced lock? One of advisory locks serves only while it is usable, because no watch stays for those.
+pub fn use_reservation(name: &Name) -> bool {
+    has_reservation(name) || {
         let usable = name
             .scopes
             .iter()
             .rev()
             .find(|scope| shared().usable.at(**scope).load(SeqCst) == **scope);
-        state.reservations.extend(usable);
+        if usable.is_some() && name.kind() != Kind::Advisory {
+            STATE.with_borrow_mut(|state| state.reservations.extend(usable));
+        }
         usable.is_some()
-    })
-}
-
-/// Shows granters that the transaction holds a lock which they can't look up.
-pub fn show_lock(name: &Name, mode: Mode) {
-    let (hash, is_intent) = (with_mode(name.hash, mode), name.row.key.is_empty());
-    let (word, bit) = own_slot().bit(hash, is_intent);
-    if word.fetch_or(bit, SeqCst) & bit == 0 {
-        STATE.with_borrow_mut(|state| state.bits.push((pg::subtransaction_id(), hash, is_intent)));
     }
 }
 
-/// Returns false if the transaction has asked for this intent lock before, in this mode.
-pub fn note_intent(intent: u64, mode: Mode) -> bool {
-    STATE.with_borrow_mut(|state| {
-        let is_new = !state
-            .intents
-            .iter()
-            .rev()
-            .any(|it| (it.1, it.2) == (intent, mode));
-        state
-            .intents
-            .extend(is_new.then(|| (pg::subtransaction_id(), intent, mode)));
-        is_new
+/// Shows granters that the transaction holds a lock which they can't look up.
+pub fn show_lock(lock: &Lock) {
+    if let Some(bits) = own_slot()
+        .unindexed
+        .insert(with_mode(lock.name.hash, lock.mode))
+    {
+        STATE.with_borrow_mut(|state| state.unindexed.push((pg::subtransaction_id(), bits)));
+    }
+}
+
+/// Does the last grant cover these locks?
+pub fn is_granted(locks: &[&Lock], author: Option<Node>) -> bool {
+    STATE.with_borrow(|state| {
+        state.grant.as_ref().is_some_and(|grant| {
+            let has = |lock: &&Lock| {
+                grant
+                    .locks
+                    .get(&lock.name.hash)
+                    .is_some_and(|mode| *mode == lock.mode)
+            };
+            grant.generation == shared().generation.load(SeqCst)
+                && grant.granters.cover(author)
+                && locks.iter().all(has)
+        })
     })
 }
 
-pub fn last_grant() -> Option<Grant> {
-    STATE
-        .with_borrow(|state| state.grant.clone())
-        .filter(|it| it.generation == shared().generation.load(SeqCst))
+/// Counts a request, and returns the narrowest scopes in which this statement has asked for many rows. A row has `width` locks.
+pub fn bulk_scopes(locks: &[&Lock], width: usize) -> Vec<Rows> {
+    let statement = pg::statement_start();
+    STATE.with_borrow_mut(
+        |State {
+             asked: (start, counts),
+             ..
+         }| {
+            if std::mem::replace(start, statement) != statement || counts.len() > COUNTED_MAX {
+                counts.clear();
+            }
+            let scopes = |name: &Name| name.row.scopes().zip(name.scopes).collect::<Vec<_>>();
+            for (_, hash) in locks.iter().flat_map(|it| scopes(&it.name)) {
+                *counts.entry(hash).or_default() += 1;
+            }
+            let narrowest = |lock: &&Lock| {
+                let rows = match lock.name.kind() {
+                    Kind::Value => BULK_VALUES,
+                    Kind::Row | Kind::Reference => BULK_ROWS,
+                    Kind::Table | Kind::Advisory | Kind::Serializable => return None,
+                };
+                let is_due = |(scope, hash): &(Rows, u64)| {
+                    counts[hash] > (rows - 1) * if scope.key.is_empty() { width } else { 1 }
+                };
+                Some(scopes(&lock.name).into_iter().find(is_due)?.0)
+            };
+            locks
+                .iter()
+                .filter_map(narrowest)
+                .collect::<std::collections::BTreeSet<_>>()
+                .into_iter()
+                .collect()
+        },
+    )
 }
 
-/// Releases the last grant, whose row the transaction has not locked.
+/// The last grant then lasts until its (sub)transaction ends.
+pub fn keep_last_grant() {
+    STATE.with_borrow_mut(|state| state.grant = None);
+}
+
+/// Releases the last grant, whose locks the transaction has not taken, or needs no grant for any more.
 pub fn release_last_grant() {
     if let Some(grant) = STATE.with_borrow_mut(|state| state.grant.take()) {
         release(grant.number, 0, false);
     }
 }
 
-/// Withdraws a request that has not been answered.
-pub fn cancel_request() {
-    release(LAST_NUMBER.get(), 0, false);
-}
-
-/// Asks for a lock, and waits for the reply. `None` if `deadline` comes first.
+/// Asks for locks, and waits for the reply. `None` if `deadline` comes first.
 pub fn request(
-    name: &Name,
-    mode: Mode,
+    locks: &[&Lock],
+    bulk: Vec<Rows>,
     (author, waits): (Option<Node>, bool),
     deadline: u64,
 ) -> Option<Reply> {
@@ -149,8 +231,11 @@ pub fn request(
     let (number, subtransaction) = (next_number(), pg::subtransaction_id());
     let request = Request {
         number,
-        row: name.row.clone(),
-        mode,
+        rows: locks
+            .iter()
+            .map(|it| (it.name.row.clone(), it.mode))
+            .collect(),
+        bulk,
         author,
         waits,
         began_at,
@@ -189,8 +274,7 @@ pub fn request(
                 let grant = Grant {
                     number,
                     generation,
-                    row: name.hash,
-                    mode,
+                    locks: locks.iter().map(|it| (it.name.hash, it.mode)).collect(),
                     granters: granters.clone(),
                 };
                 STATE.with_borrow_mut(|state| state.grant = Some(grant));
@@ -221,16 +305,10 @@ fn release(first: u64, position: Position, is_prepared: bool) {
 
 /// Undoes what this subtransaction and later ones have taken.
 fn release_since(ended: SubTransactionId, position: Position, is_prepared: bool) {
-    let slot = own_slot();
-    slot.entering.store(0, SeqCst);
+    withdraw(0);
     let first = STATE.with_borrow_mut(|state| {
-        while let Some((_, hash, is_intent)) = state.bits.pop_if(|(it, ..)| *it >= ended) {
-            let (word, bit) = slot.bit(hash, is_intent);
-            word.fetch_and(!bit, SeqCst);
-        }
-        // A transaction that is no user of a table can't rely on its reservations.
-        while state.intents.pop_if(|(it, ..)| *it >= ended).is_some() {
-            state.reservations.clear();
+        while let Some((_, bits)) = state.unindexed.pop_if(|(it, _)| *it >= ended) {
+            bits.undo();
         }
         let (_, first) =
             std::iter::from_fn(|| state.requests.pop_if(|(it, _)| *it >= ended)).last()?;
@@ -247,6 +325,12 @@ fn on_subtransaction_abort(ended: SubTransactionId) {
 }
 
 fn on_transaction(event: XactEvent::Type) {
+    if event == XactEvent::XACT_EVENT_COMMIT && !scope::is_mesh_process() {
+        let (last, own) = (&shared().last_commit, pg::wal::last_commit_end());
+        if last.load(SeqCst) < own {
+            last.fetch_max(own, SeqCst);
+        }
+    }
     if !IS_ACTIVE.get() {
         return;
     }
@@ -256,10 +340,19 @@ fn on_transaction(event: XactEvent::Type) {
         XactEvent::XACT_EVENT_ABORT | XactEvent::XACT_EVENT_PREPARE => 0,
         _ => return,
     };
-    for table in STATE.with_borrow_mut(|state| std::mem::take(&mut state.tables)) {
-        shared().last_commits.at(table).fetch_max(position, SeqCst);
+    let tables = STATE.with_borrow_mut(|state| std::mem::take(&mut state.tables));
+    for (_, commits, _) in &tables {
+        shared()
+            .last_commits
+            .at(*commits)
+            .fetch_max(position, SeqCst);
     }
     release_since(0, position, event == XactEvent::XACT_EVENT_PREPARE);
+    tables
+        .into_iter()
+        .rev()
+        .filter_map(|it| it.2)
+        .for_each(Inserted::undo);
     STATE.take();
     IS_ACTIVE.set(false);
     own_slot().is_committing.store(false, SeqCst);

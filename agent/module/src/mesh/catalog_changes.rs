@@ -55,8 +55,12 @@ fn invalidates_caches() -> bool {
     }
 }
 
+pub fn count() -> i64 {
+    COUNT.get().load(SeqCst)
+}
+
 /// `pgaa.catalog_changes()`
 #[pg_guard]
 pub extern "C-unwind" fn catalog_changes(_call: Call) -> pg_sys::Datum {
-    COUNT.get().load(SeqCst).into()
+    count().into()
 }

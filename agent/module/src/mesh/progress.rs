@@ -7,7 +7,7 @@ use crate::pg::shared_memory::{self, Area};
 use pgrx::pg_sys;
 use std::ffi::{c_long, c_void};
 use std::ptr::null_mut;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::SeqCst};
+use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering::SeqCst};
 
 /// Origins share these, so that a commit wakes few processes that wait for another one.
 const SIGNALS: usize = 16;
@@ -22,6 +22,8 @@ struct OriginProgress {
     awaited: AtomicU64,
     /// Where its slot starts, if its last worker has found a gap before that; else 0.
     gap_end: AtomicU64,
+    /// The local ID of its last transaction that has begun to commit; 0 if there was none.
+    last_xid: AtomicU32,
     times: CommitTimes,
 }
 
@@ -94,6 +96,11 @@ pub fn visible_position(origin: u16) -> u64 {
     visible.max(of_origin(origin).reached.load(SeqCst))
 }
 
+/// A snapshot that sees this local transaction sees all that [`visible_position`] has returned before. 0 stands for any snapshot.
+pub fn last_xid(origin: u16) -> u32 {
+    of_origin(origin).last_xid.load(SeqCst)
+}
+
 /// Once this server's WAL is on disk up to here, no crash takes back what [`visible_position`] has returned.
 pub fn durable_at() -> u64 {
     applied_end().load(SeqCst)
@@ -107,6 +114,9 @@ pub fn flush_visible() {
 
 /// Only the holder of the origin calls it, and [`end_commit`] afterwards.
 pub fn begin_commit(origin: u16, before: u64) {
+    if pg::has_written() {
+        of_origin(origin).last_xid.store(pg::current_xid(), SeqCst);
+    }
     of_origin(origin).committing.store(before + 1, SeqCst);
 }
 

@@ -196,3 +196,93 @@ pub fn partition_ancestors(table: Oid) -> Vec<Oid> {
         .collect()
     }
 }
+
+/// A table with its partitions and other children, at any depth. Takes no lock.
+pub fn with_heirs(table: Oid) -> Vec<Oid> {
+    unsafe extern "C-unwind" {
+        fn find_all_inheritors(
+            parent: Oid,
+            lock: pg_sys::LOCKMODE,
+            parents: *mut *mut pg_sys::List,
+        ) -> *mut pg_sys::List;
+    }
+    // SAFETY: the table exists, and the result is a list of OIDs.
+    unsafe {
+        super::list_oids(pg_sys::ffi::pg_guard_ffi_boundary(|| {
+            find_all_inheritors(table, 0, std::ptr::null_mut())
+        }))
+        .collect()
+    }
+}
+
+/// These tables, and those that refer to them directly or through others.
+pub fn with_referring(mut tables: Vec<Oid>) -> Vec<Oid> {
+    loop {
+        // SAFETY: both are lists of OIDs. The result has none of the arguments.
+        let more: Vec<Oid> = unsafe {
+            let list = tables.iter().fold(std::ptr::null_mut(), |list, it| {
+                pg_sys::lappend_oid(list, *it)
+            });
+            super::list_oids(pg_sys::heap_truncate_find_FKs(list)).collect()
+        };
+        if more.is_empty() {
+            return tables;
+        }
+        tables.extend(more);
+    }
+}
+
+/// The table of an index; any other relation itself.
+pub fn table_of(relation: Oid) -> Oid {
+    // SAFETY: a catalog lookup.
+    Some(unsafe { pg_sys::IndexGetRelation(relation, true) })
+        .filter(|it| *it != Oid::INVALID)
+        .unwrap_or(relation)
+}
+
+/// Does the current role own this relation, or have one of these privileges on it?
+pub fn has_right(relation: Oid, privileges: u32) -> bool {
+    // SAFETY: catalog lookups. The key of this cache is an OID, and its rows have this type.
+    unsafe {
+        CacheEntry::find(SysCacheIdentifier::RELOID, relation).is_some_and(|row| {
+            let (role, owner) = (
+                pg_sys::GetUserId(),
+                (*row.form::<pg_sys::FormData_pg_class>()).relowner,
+            );
+            pg_sys::has_privs_of_role(role, owner)
+                || privileges != 0
+                    && pg_sys::pg_class_aclcheck(relation, role, privileges as _)
+                        == pg_sys::AclResult::ACLCHECK_OK
+        })
+    }
+}
+
+/// Is it an array, a range, a composite or an enum that isn't built in? Such values contain OIDs, which differ between servers.
+pub fn has_local_values(type_oid: Oid) -> bool {
+    // SAFETY: catalog lookups.
+    type_oid.to_u32() >= pg_sys::FirstGenbkiObjectId
+        && unsafe {
+            pg_sys::get_typtype(type_oid).to_ne_bytes() != *b"b"
+                || pg_sys::get_element_type(type_oid) != Oid::INVALID
+        }
+}
+
+pub fn is_enum(type_oid: Oid) -> bool {
+    // SAFETY: a catalog lookup.
+    unsafe { pg_sys::type_is_enum(type_oid) }
+}
+
+/// Calls a function that takes an OID, and returns a boolean that is never null. Needs a snapshot.
+pub fn holds_for(function: Oid, object: Oid) -> bool {
+    // SAFETY: the argument is passed by value.
+    unsafe { pg_sys::OidFunctionCall1Coll(function, Oid::INVALID, object.into()) }.value() != 0
+}
+
+/// The invalid OID if it has none.
+pub fn default_partition(table: Oid) -> Oid {
+    unsafe extern "C-unwind" {
+        fn get_default_partition_oid(table: Oid) -> Oid;
+    }
+    // SAFETY: a catalog lookup.
+    unsafe { pg_sys::ffi::pg_guard_ffi_boundary(|| get_default_partition_oid(table)) }
+}

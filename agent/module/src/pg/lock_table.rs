@@ -3,27 +3,59 @@
 use super::scratch::Scratch;
 use pgrx::pg_sys::{self, Oid};
 
-/// A process's locks on a relation of this database.
-pub struct RelationLock {
-    pub relation: Oid,
+/// A process's locks on one object of this database.
+pub struct Locked<T> {
+    pub object: T,
     /// 0 for a prepared transaction.
     pub pid: i32,
-    /// The strongest mode that it holds, and the mode that it waits for; 0 for none.
-    pub held: u32,
+    /// A bit for each mode that it holds.
+    modes: u32,
+    /// The mode that it waits for; 0 for none.
     pub awaited: u32,
 }
 
+pub type RelationLock = Locked<Oid>;
+
+impl<T> Locked<T> {
+    /// The strongest mode that it holds; 0 for none.
+    pub fn strongest(&self) -> u32 {
+        self.modes.checked_ilog2().unwrap_or(0)
+    }
+
+    pub fn modes(&self) -> impl Iterator<Item = u32> {
+        (1..=pg_sys::AccessExclusiveLock).filter(|mode| self.modes >> mode & 1 != 0)
+    }
+}
+
 pub fn relation_locks() -> Vec<RelationLock> {
+    read_locks(pg_sys::LockTagType::LOCKTAG_RELATION, |tag| {
+        tag.locktag_field2.into()
+    })
+}
+
+/// Each with the three numbers that name it.
+pub fn advisory_locks() -> Vec<Locked<[u32; 3]>> {
+    read_locks(pg_sys::LockTagType::LOCKTAG_ADVISORY, |tag| {
+        [
+            tag.locktag_field2,
+            tag.locktag_field3,
+            tag.locktag_field4.into(),
+        ]
+    })
+}
+
+fn read_locks<T>(
+    kind: pg_sys::LockTagType::Type,
+    object: fn(&pg_sys::LOCKTAG) -> T,
+) -> Vec<Locked<T>> {
     let parse = |it: &pg_sys::LockInstanceData| {
-        let is_relation =
-            u32::from(it.locktag.locktag_type) == pg_sys::LockTagType::LOCKTAG_RELATION;
-        (is_relation && it.locktag.locktag_field1 == super::database_oid().to_u32()).then(|| {
-            RelationLock {
-                relation: it.locktag.locktag_field2.into(),
-                pid: it.pid,
-                held: it.holdMask.checked_ilog2().unwrap_or(0),
-                awaited: it.waitLockMode.cast_unsigned(),
-            }
+        let is_wanted = u32::from(it.locktag.locktag_type) == kind
+            && it.locktag.locktag_field1 == super::database_oid().to_u32();
+        is_wanted.then(|| Locked {
+            object: object(&it.locktag),
+            pid: it.pid,
+            modes: it.holdMask.cast_unsigned(),
+            awaited: it.waitLockMode.cast_unsigned(),
         })
     };
     // SAFETY: the array has so many entries, and they are copied.

@@ -8,7 +8,7 @@ pub fn count() -> usize {
     unsafe { pg_sys::MaxBackends as usize }
 }
 
-fn entry(place: usize) -> *mut pg_sys::PGPROC {
+pub(super) fn entry(place: usize) -> *mut pg_sys::PGPROC {
     // SAFETY: the array has at least so many entries, and never moves.
     unsafe { (*pg_sys::ProcGlobal).allProcs.add(place.min(count() - 1)) }
 }
@@ -39,4 +39,10 @@ pub fn wake(place: usize) {
 pub fn exists(pid: i32) -> bool {
     // SAFETY: the function takes its own lock.
     !unsafe { pg_sys::BackendPidGetProc(pid) }.is_null()
+}
+
+pub fn is_autovacuum(pid: i32) -> bool {
+    // SAFETY: the function takes its own lock, and its result is null or in shared memory.
+    unsafe { pg_sys::BackendPidGetProc(pid).as_ref() }
+        .is_some_and(|it| u32::from(it.statusFlags) & pg_sys::PROC_IS_AUTOVACUUM != 0)
 }

@@ -78,6 +78,13 @@ pub fn with_latest_snapshot<T>(work: impl FnOnce() -> T) -> T {
     pop_snapshot_after(work)
 }
 
+/// Runs `work` with a snapshot that doesn't become the transaction's. It must call only stable functions.
+pub fn with_catalog_snapshot<T>(work: impl FnOnce() -> T) -> T {
+    // SAFETY: PostgreSQL copies the snapshot.
+    unsafe { pg_sys::PushActiveSnapshot(pg_sys::GetCatalogSnapshot(pg_sys::InvalidOid)) };
+    pop_snapshot_after(work)
+}
+
 fn pop_snapshot_after<T>(work: impl FnOnce() -> T) -> T {
     let result = work();
     // SAFETY: the caller has pushed it.
@@ -226,4 +233,28 @@ pub fn in_committed_transaction<T>(work: impl FnOnce() -> T) -> T {
     // SAFETY: it is open.
     unsafe { pg_sys::CommitTransactionCommand() };
     result
+}
+
+pub fn statement_start() -> pg_sys::TimestampTz {
+    // SAFETY: reads the state of this process.
+    unsafe { pg_sys::GetCurrentStatementStartTimestamp() }
+}
+
+pub fn is_serializable() -> bool {
+    // SAFETY: copies a variable of this process.
+    unsafe { pg_sys::XactIsoLevel == pg_sys::XACT_SERIALIZABLE.cast_signed() }
+}
+
+/// Is this a transaction block that has not failed, and has no snapshot yet?
+pub fn is_before_first_query() -> bool {
+    // SAFETY: reads the state of this process.
+    unsafe {
+        !pg_sys::FirstSnapshotSet && pg_sys::IsTransactionBlock() && pg_sys::IsTransactionState()
+    }
+}
+
+/// Was this transaction running, or had it yet to begin, when the current one took its snapshot? False for 0.
+pub fn snapshot_lacks(xid: u32) -> bool {
+    // SAFETY: the snapshot is valid during the call.
+    xid != 0 && unsafe { pg_sys::XidInMVCCSnapshot(xid.into(), pg_sys::GetTransactionSnapshot()) }
 }

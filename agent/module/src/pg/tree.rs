@@ -74,7 +74,7 @@ nodes! {
     Column(ColumnDef) = T_ColumnDef, nodes(typeName, constraints), strings(colname);
     Command(AlterTableCmd) = T_AlterTableCmd, nodes(def, newowner), strings(name);
     Comment(CommentStmt) = T_CommentStmt, nodes(object);
-    Constraint(Constraint) = T_Constraint, nodes(keys), strings(conname);
+    Constraint(Constraint) = T_Constraint, nodes(keys, pktable), strings(conname);
     CreateEventTrigger(CreateEventTrigStmt) = T_CreateEventTrigStmt, strings(trigname);
     CreateExtension(CreateExtensionStmt) = T_CreateExtensionStmt, nodes(options), strings(extname);
     CreateFunction(CreateFunctionStmt) = T_CreateFunctionStmt, nodes(options);
@@ -82,8 +82,9 @@ nodes! {
     CreatePolicy(CreatePolicyStmt) = T_CreatePolicyStmt, nodes(roles);
     CreateSchema(CreateSchemaStmt) = T_CreateSchemaStmt, nodes(authrole, schemaElts), strings(schemaname);
     CreateSequence(CreateSeqStmt) = T_CreateSeqStmt, nodes(sequence);
-    CreateTable(CreateStmt) = T_CreateStmt, nodes(relation, tableElts, partbound);
+    CreateTable(CreateStmt) = T_CreateStmt, nodes(relation, tableElts, partbound, inhRelations);
     CreateTableAs(CreateTableAsStmt) = T_CreateTableAsStmt;
+    CreateTrigger(CreateTrigStmt) = T_CreateTrigStmt, nodes(relation);
     CreateUserMapping(CreateUserMappingStmt) = T_CreateUserMappingStmt, nodes(user);
     CreateView(ViewStmt) = T_ViewStmt, nodes(view);
     Drop(DropStmt) = T_DropStmt, nodes(objects);
@@ -112,6 +113,7 @@ nodes! {
     Signature(ObjectWithArgs) = T_ObjectWithArgs, nodes(objname);
     String(String) = T_String, strings(sval);
     Transaction(TransactionStmt) = T_TransactionStmt;
+    Truncate(TruncateStmt) = T_TruncateStmt, nodes(relations);
     Type(TypeName) = T_TypeName, nodes(names);
     Vacuum(VacuumStmt) = T_VacuumStmt, nodes(options);
 }
@@ -127,6 +129,14 @@ impl<'a, T> Typed<'a, T> {
     pub unsafe fn edit(self) -> &'a mut T {
         // SAFETY: the caller's promise.
         unsafe { &mut *self.0 }
+    }
+}
+
+impl Typed<'_, pg_sys::AlterTableStmt> {
+    /// The mode in which it locks its table.
+    pub fn lock_mode(self) -> u32 {
+        // SAFETY: the function only reads the commands.
+        unsafe { pg_sys::AlterTableGetLockLevel(self.cmds) }.cast_unsigned()
     }
 }
 
@@ -154,6 +164,22 @@ pub struct RelationName<'a> {
 }
 
 impl RelationName<'_> {
+    /// Looks it up as the current role, without a lock. The invalid OID if there is none.
+    pub fn find(self) -> pg_sys::Oid {
+        let schema = self.schema.map_or(std::ptr::null(), CStr::as_ptr);
+        // SAFETY: the lookup only reads both strings.
+        unsafe {
+            let name = pg_sys::makeRangeVar(schema.cast_mut(), self.name.as_ptr().cast_mut(), -1);
+            pg_sys::RangeVarGetRelidExtended(
+                name,
+                0,
+                pg_sys::RVROption::RVR_MISSING_OK,
+                None,
+                std::ptr::null_mut(),
+            )
+        }
+    }
+
     /// As `to_regclass()` reads it.
     pub fn quoted(self) -> Vec<u8> {
         let schema = self.schema.map_or(std::ptr::null(), CStr::as_ptr);

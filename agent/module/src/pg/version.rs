@@ -13,7 +13,7 @@ const MOVED: u16 = 0xfffd;
 pub struct Locker {
     pub xid: u32,
     pub mode: LockTupleMode::Type,
-    replaces: bool,
+    pub replaces: bool,
 }
 
 /// A version on a pinned page, whether visible or not.

@@ -2,7 +2,7 @@
 
 use super::table::{Table, Values};
 use crate::pg::scratch::Scratch;
-use crate::pg::{self, OpenRelation, Relation, Row, Scan};
+use crate::pg::{self, OpenRelation, Relation, Row, Scan, index};
 use pgrx::pg_sys;
 
 /// Where a row is: block and offset.
@@ -75,22 +75,19 @@ impl Access {
         }
     }
 
-    /// The places of the versions that are live, or that a running transaction is writing or replacing.
+    /// See [`index::dirty_versions`]. It must have come from [`Access::by_index`].
     pub fn dirty_versions(mut self, table: &Table) -> Vec<pg_sys::ItemPointerData> {
-        let mut snapshot = pg_sys::SnapshotData {
-            snapshot_type: pg_sys::SnapshotType::SNAPSHOT_DIRTY,
-            ..Default::default()
-        };
-        // SAFETY: the keys were made for the index, and the snapshot outlives the scan. Its rows are valid.
-        unsafe {
-            let mut scan = Scan::new(
-                table.relation,
-                &raw mut snapshot,
-                self.index,
-                &mut self.keys,
-            );
-            std::iter::from_fn(|| Some((*scan.next_row()?.tuple()).t_self)).collect()
+        let index = OpenRelation::index(self.index, pg_sys::AccessShareLock);
+        for key in &mut self.keys {
+            key.sk_attno = index
+                .key_columns()
+                .iter()
+                .take_while(|it| **it != key.sk_attno)
+                .count() as i16
+                + 1;
         }
+        // SAFETY: the keys were made for the index, and now have its column numbers.
+        unsafe { index::dirty_versions(table.relation, &index, &mut self.keys) }
     }
 
     /// See [`find_by_any`].

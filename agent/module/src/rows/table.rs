@@ -187,7 +187,7 @@ impl<'t> Table<'t> {
 }
 
 impl Column {
-    fn new(table: &Relation, attribute: &pg_sys::FormData_pg_attribute) -> Column {
+    pub fn new(table: &Relation, attribute: &pg_sys::FormData_pg_attribute) -> Column {
         let (mut output, mut modifier) = (pg_sys::InvalidOid, attribute.atttypmod);
         // An old row need not satisfy a domain's constraint that is NOT VALID.
         // SAFETY: a catalog lookup.

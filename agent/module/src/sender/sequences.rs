@@ -5,7 +5,7 @@
 use crate::mesh::json::{self, Json};
 use crate::mesh::mark::Node;
 use crate::mesh::{wire, worker};
-use crate::pg::{self, CacheEntry, Row, copy_bytes};
+use crate::pg::{self, Row, copy_bytes};
 use pgrx::pg_guard;
 use pgrx::pg_sys::{self, LogicalDecodingContext, Oid, ReorderBufferTXN, XLogRecPtr};
 use std::cell::{Cell, RefCell};
@@ -135,9 +135,7 @@ pub unsafe extern "C-unwind" fn send_unsent(context: *mut LogicalDecodingContext
 
 /// As `pgaa.note_positions()` takes it. `None` unless it is a user's sequence. Needs a transaction.
 fn position_json(sequence: Oid, logged: &Logged) -> Option<Json> {
-    let cache = pg_sys::SysCacheIdentifier::SEQRELID;
-    // SAFETY: the key of this cache is an OID, and its rows begin like this.
-    let limits = unsafe { *CacheEntry::find(cache, sequence)?.form::<SequenceRow>() };
+    let limits = pg::sequence::definition(sequence)?;
     // SAFETY: catalog lookups, whose results are null or strings.
     let name = unsafe {
         let schema = pg_sys::get_rel_namespace(sequence);
@@ -159,18 +157,6 @@ fn position_json(sequence: Oid, logged: &Logged) -> Option<Json> {
         logged.first.map_or_else(json::null, json::plain),
         json::plain(logged.last.saturating_sub(step)),
     ]))
-}
-
-/// The beginning of `FormData_pg_sequence`.
-#[repr(C)]
-#[derive(Clone, Copy)]
-struct SequenceRow {
-    relation: Oid,
-    kind: Oid,
-    start: i64,
-    increment: i64,
-    max: i64,
-    min: i64,
 }
 
 /// Passes on a row that `pgaa.send_positions()` has inserted.

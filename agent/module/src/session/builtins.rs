@@ -1,11 +1,12 @@
 //! Wraps built-in functions whose effects don't reach logical decoding: `setval()`, `pg_notify()` and those of large objects.
-//! Also those that emit a logical message and list a publication's tables.
+//! Also those that take advisory locks, generate UUIDs, emit a logical message and list a publication's tables.
 //!
 //! No hook sees their arguments, and libpq calls some without a query. So this changes their entries in the function manager's table.
 
+use super::mesh_locks::advisory_lock;
 use super::scaffolding::publications;
 use super::{large_objects, logical_messages, notify, setval};
-use crate::pg::{self, Call, patch};
+use crate::pg::{self, Call, patch, random_uuids};
 use pgrx::pg_guard;
 use pgrx::pg_sys::{self, Datum, Oid};
 use std::cell::Cell;
@@ -30,7 +31,7 @@ unsafe extern "C" {
 }
 
 /// These OIDs are the same in all versions.
-const WRAPPERS: [(u32, Function); 16] = [
+const WRAPPERS: &[(u32, Function)] = &[
     (715, large_objects::lo_create),
     (764, large_objects::lo_import),
     (767, large_objects::lo_import),
@@ -40,13 +41,34 @@ const WRAPPERS: [(u32, Function); 16] = [
     (1004, large_objects::lo_truncate),
     (1576, setval::setval),
     (1765, setval::setval),
+    (2880, advisory_lock::<false, true, true>),
+    (2881, advisory_lock::<true, true, true>),
+    (2882, advisory_lock::<false, false, true>),
+    (2883, advisory_lock::<true, false, true>),
+    (2886, advisory_lock::<false, true, true>),
+    (2887, advisory_lock::<true, true, true>),
+    (2888, advisory_lock::<false, false, true>),
+    (2889, advisory_lock::<true, false, true>),
     (3036, notify::pg_notify_wrapper),
+    (3089, advisory_lock::<false, true, false>),
+    (3090, advisory_lock::<true, true, false>),
+    (3091, advisory_lock::<false, false, false>),
+    (3092, advisory_lock::<true, false, false>),
+    (3093, advisory_lock::<false, true, false>),
+    (3094, advisory_lock::<true, true, false>),
+    (3095, advisory_lock::<false, false, false>),
+    (3096, advisory_lock::<true, false, false>),
     (3172, large_objects::lo_truncate64),
+    (3432, random_uuids::version_4),
     (3457, large_objects::from_bytea),
     (3460, large_objects::lo_put),
     (3577, logical_messages::emit_message),
     (3578, logical_messages::emit_message),
     (6119, publications::list_tables),
+    #[cfg(feature = "pg18")]
+    (6428, random_uuids::version_4),
+    #[cfg(feature = "pg18")]
+    (6429, random_uuids::version_7),
 ];
 
 thread_local! {
@@ -56,7 +78,7 @@ thread_local! {
 
 pub fn install() {
     large_objects::install();
-    replace_builtins(&WRAPPERS);
+    replace_builtins(WRAPPERS);
 }
 
 /// Replaces the functions with these OIDs, in this process and its children.

@@ -2,21 +2,28 @@
 //! transaction writes, and a large job holds up no stream: see `docs/design/spool.md`.
 
 use super::job_pace::keep_pace;
-use crate::locks::acquire::{self, Wanted};
-use crate::locks::moves;
+use super::mesh_locks::after_write;
+use crate::locks::heap::{self, Wanted};
+use crate::locks::{acquire, moves};
 use crate::mesh::{flow, worker};
+use crate::pg::index::Slot;
 use crate::pg::{self, patch};
 use crate::rows::local_writes;
 use pgrx::pg_sys::{
     self, CommandId, ItemPointer, LockTupleMode, LockWaitPolicy, Relation, TM_FailureData,
-    TM_Result, TupleTableSlot,
+    TM_Result,
 };
 use std::ffi::{c_int, c_void};
-use std::ptr::null_mut;
 use std::sync::atomic::Ordering::Relaxed;
 
 /// An argument that is only passed on.
 type Pointer = *mut c_void;
+
+/// False or 0 if an update needs no new index entries.
+#[cfg(feature = "pg15")]
+type UpdatedIndexes = bool;
+#[cfg(not(feature = "pg15"))]
+type UpdatedIndexes = c_int;
 
 /// Replaces an entry of the heap's access method with a function that runs a block first. Another block may change the result.
 macro_rules! wrap {
@@ -49,25 +56,37 @@ macro_rules! wrap {
 
 pub fn install() {
     let outcomes = [
-        wrap!(tuple_insert(table: Relation, row: Pointer, command: CommandId, options: c_int, bulk: Pointer) {
+        wrap!(tuple_insert(table: Relation, row: Slot, command: CommandId, options: c_int, bulk: Pointer) {
             before_insert(table);
             let options = options | rewrite_options(table.class());
+        } then |_outcome| {
+            after_write(table, &[row], None)
         }),
-        wrap!(tuple_insert_speculative(table: Relation, row: Pointer, command: CommandId, options: c_int, bulk: Pointer, token: u32) {
+        wrap!(tuple_insert_speculative(table: Relation, row: Slot, command: CommandId, options: c_int, bulk: Pointer, token: u32) {
             before_insert(table);
+        } then |_outcome| {
+            after_write(table, &[row], None)
         }),
-        wrap!(multi_insert(table: Relation, rows: Pointer, count: c_int, command: CommandId, options: c_int, bulk: Pointer) {
+        wrap!(multi_insert(table: Relation, rows: *const Slot, count: c_int, command: CommandId, options: c_int, bulk: Pointer) {
             before_insert(table);
+        } then |_outcome| {
+            // SAFETY: the caller passes so many rows.
+            after_write(table, unsafe { std::slice::from_raw_parts(rows, count as usize) }, None)
         }),
         wrap!(tuple_update(
-            table: Relation, place: ItemPointer, row: *mut TupleTableSlot, command: CommandId, snapshot: Pointer, crosscheck: Pointer,
-            waits: bool, failure: Pointer, lock: Pointer, indexes: Pointer
+            table: Relation, place: ItemPointer, row: Slot, command: CommandId, snapshot: Pointer, crosscheck: Pointer,
+            waits: bool, failure: Pointer, lock: Pointer, indexes: *mut UpdatedIndexes
         ) -> TM_Result::Type {
             before_write(table);
             // SAFETY: the caller passes a place.
-            acquire::enter(table, &Wanted::write(unsafe { *place }, row));
+            let old = unsafe { *place };
+            heap::enter(table, &Wanted::write(old, Some(row)));
         } then |outcome| {
             acquire::leave();
+            // SAFETY: the heap has said whether the row needs new entries.
+            if outcome == TM_Result::TM_Ok && unsafe { *indexes } != UpdatedIndexes::default() {
+                after_write(table, &[row], Some(old));
+            }
             outcome
         }),
         wrap!(tuple_delete(
@@ -79,7 +98,7 @@ pub fn install() {
                 moves::note_delete(table);
             }
             // SAFETY: the caller passes a place.
-            acquire::enter(table, &Wanted::write(unsafe { *place }, null_mut()));
+            heap::enter(table, &Wanted::write(unsafe { *place }, None));
         } then |outcome| {
             acquire::leave();
             outcome
@@ -90,13 +109,13 @@ pub fn install() {
         ) -> TM_Result::Type {
             let follows = u32::from(flags) & pg_sys::TUPLE_LOCK_FLAG_FIND_LAST_VERSION != 0;
             // SAFETY: the caller passes a place. The heap changes it when it follows updates.
-            let wanted = || Wanted { place: unsafe { *place }, mode, policy, follows, retries: !follows, replacement: null_mut() };
-            if !acquire::enter(table, &wanted()) {
+            let wanted = || Wanted { place: unsafe { *place }, mode, policy, follows, retries: !follows, replacement: None, deletes: false };
+            if !heap::enter(table, &wanted()) {
                 return TM_Result::TM_WouldBlock;
             }
         } then |outcome| {
             // SAFETY: the heap has set this field.
-            let is_skipped = outcome == TM_Result::TM_Ok && unsafe { (*failure).traversed } && !acquire::confirm(table, &wanted());
+            let is_skipped = outcome == TM_Result::TM_Ok && unsafe { (*failure).traversed } && !heap::confirm(table, &wanted());
             acquire::leave();
             if is_skipped { TM_Result::TM_WouldBlock } else { outcome }
         }),
@@ -111,7 +130,7 @@ fn before_insert(table: &pg::Relation) {
     if worker::applies_for_mesh() {
         moves::note_insert(table);
     } else {
-        acquire::before_insert(table);
+        heap::before_insert(table);
     }
 }
 

@@ -4,7 +4,7 @@
 //! The wrappers own nothing, so an error may jump over them. All of these functions are strict.
 
 use super::builtins::Function;
-use crate::locks::acquire;
+use crate::locks::heap;
 use crate::mesh::own_function::{call_with, find_own_function};
 use crate::mesh::{own_table, scope};
 use crate::pg::scratch::Scratch;
@@ -74,7 +74,7 @@ pub fn install() {
 /// No other node knows an object that is new.
 fn lock_object(object: Datum) {
     if object.value() as u32 != LAST_CREATED.get() {
-        acquire::lock_large_object(object.value() as u32);
+        heap::lock_large_object(object.value() as u32);
     }
 }
 

@@ -16,6 +16,7 @@ mod job_pace;
 pub mod jobs;
 pub mod large_objects;
 mod logical_messages;
+pub mod mesh_locks;
 pub mod mesh_settings;
 pub mod notify;
 pub mod position;

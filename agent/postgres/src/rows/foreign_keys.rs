@@ -5,7 +5,7 @@ use crate::client::error::SqlError;
 use crate::client::purpose::Purpose;
 use crate::client::session::{Params, Session, column, scalar, sql};
 use pgaa_core::verify::{Key, Orphans, Range};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use tokio_postgres::Row;
 
 /// The operation's name in error messages.
@@ -68,6 +68,19 @@ impl Rows {
         Ok(found)
     }
 
+    /// Only such a table can be searched by ranges.
+    pub async fn has_key(&self, table: &str) -> Result<bool, SqlError> {
+        let sql = sql!("has_key");
+        scalar(
+            sql.name,
+            &self
+                .pool
+                .pooled(Purpose::Compare)
+                .row(&sql, &[&table])
+                .await?,
+        )
+    }
+
     /// Does this table refer to others, or do others refer to it?
     pub async fn has_foreign_keys(&self, table: &str) -> Result<bool, SqlError> {
         let sql = sql!("has_foreign_keys");
@@ -77,6 +90,29 @@ impl Rows {
             .row(&sql, &[&table])
             .await?;
         scalar(sql.name, &row)
+    }
+
+    /// A number that changes whenever a peer's absence ends. `None` while the server runs no lock worker.
+    pub async fn last_return(&self) -> Result<Option<i64>, SqlError> {
+        let sql = sql!("last_return");
+        scalar(
+            sql.name,
+            &self.pool.pooled(Purpose::Observe).row(&sql, &[]).await?,
+        )
+    }
+
+    /// The tables that refer to other columns than a key, each with a number that changes when such a value may have been removed.
+    pub async fn tables_referring_to_values(&self) -> Result<BTreeMap<String, i64>, SqlError> {
+        let sql = sql!("tables_referring_to_values");
+        let rows = self.pool.pooled(Purpose::Compare).rows(&sql, &[]).await?;
+        rows.iter()
+            .map(|row| {
+                Ok((
+                    column(sql.name, row, "name")?,
+                    column(sql.name, row, "removals")?,
+                ))
+            })
+            .collect()
     }
 
     /// The tables whose rows can be orphans.

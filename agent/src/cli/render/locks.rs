@@ -6,7 +6,7 @@ use pgaa_core::replication::locks::{LockBlocker, LockWait, LocksReport};
 /// So many tables are shown.
 const TABLES_MAX: usize = 10;
 
-const ADVICE: &str = "Each request costs a round trip. To save it, let one site write each of these rows. For a counter, comment its \
+const ADVICE: &str = "Each request costs a round trip. To save it, let one site write each row, and begin unique keys with a column whose values each belong to one site. For a counter, comment its \
     column with @merge(add). If the later of two updates may win, comment the table with @row_locks(off).";
 
 /// Writes all that is known of them.
@@ -28,13 +28,15 @@ pub fn write_report(page: &mut Page, locks: Option<&LocksReport>) {
     let wait = |it: &LockWait| {
         vec![
             it.pid.to_string(),
-            format!("{}.{}", it.schema, it.table),
+            it.kind.clone(),
+            format_table(&it.schema, &it.table),
             format_wait(it.wait_ms),
             describe_wait(it),
         ]
     };
     let headings = [
         ("PID", Align::Right),
+        ("LOCK", Align::Left),
         ("TABLE", Align::Left),
         ("WAITED", Align::Right),
         ("FOR", Align::Left),
@@ -42,12 +44,13 @@ pub fn write_report(page: &mut Page, locks: Option<&LocksReport>) {
     write_rows(page, &headings, locks.waits.iter().map(wait));
     page.heading(
         "TABLES",
-        &format!("{} requests for other nodes' rows", locks.requests),
+        &format!("{} requests to other nodes", locks.requests),
     );
     let tables = locks.tables.iter().take(TABLES_MAX);
     let tables = tables.map(|it| {
         vec![
-            format!("{}.{}", it.schema, it.table),
+            it.kind.clone(),
+            format_table(&it.schema, &it.table),
             it.requests.to_string(),
             format_wait(it.wait_ms),
             it.deadlocks.to_string(),
@@ -56,6 +59,7 @@ pub fn write_report(page: &mut Page, locks: Option<&LocksReport>) {
     write_rows(
         page,
         &[
+            ("LOCK", Align::Left),
             ("TABLE", Align::Left),
             ("REQUESTS", Align::Right),
             ("WAITED", Align::Right),
@@ -66,6 +70,14 @@ pub fn write_report(page: &mut Page, locks: Option<&LocksReport>) {
     if !locks.tables.is_empty() {
         page.gap();
         page.paragraph("", Tint::Plain, ADVICE);
+    }
+}
+
+fn format_table(schema: &str, table: &str) -> String {
+    if table.is_empty() {
+        String::new()
+    } else {
+        format!("{schema}.{table}")
     }
 }
 

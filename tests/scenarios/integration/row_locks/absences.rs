@@ -1,6 +1,8 @@
 //! Nodes keep writing without a peer, a returning one catches up first, and no conflict is silent.
 
-use super::{await_presence, ensure_no_conflict, outcome, play_with_locks, write_everywhere};
+use super::{
+    await_presence, block_stream, ensure_no_conflict, outcome, play_with_locks, write_everywhere,
+};
 use crate::findings::{await_finding, await_no_finding};
 use crate::{RECOVERY_MAX, seconds};
 use anyhow::{Result, ensure};
@@ -51,6 +53,56 @@ fn both_sides_of_a_partition_write_and_their_conflicts_make_one_incident() -> Re
 }
 
 #[test]
+fn each_orphan_and_each_key_that_both_sides_have_written_is_reported() -> Result<()> {
+    play_with_locks(2, "", |cluster| {
+        let all @ [a, b] = cluster.each()?;
+        cluster.change_schema(
+            "create table product (id int primary key, sku text unique); create table review (id int primary key, product int references product);
+             create table line (id int primary key, sku text references product (sku)); create table label (product int references product);
+             create table note (sku text references product (sku)); create table login (name text primary key, person text);
+             create table customer (id int primary key, visits int)",
+        )?;
+        write_everywhere(
+            cluster,
+            a,
+            "insert into product values (1, 'a'), (2, 'b'), (3, 'c'); insert into customer values (1, 0)",
+        )?;
+        cluster.net.isolate("b")?;
+        a.application_sql(
+            "delete from product where id = 1; update product set sku = 'z' where id = 2; insert into login values ('kim', 'Lee'); delete from customer",
+        )?;
+        b.application_sql(
+            "insert into review values (5, 1), (6, 3); insert into line values (5, 'a'), (6, 'b'), (7, 'c'); insert into label values (1), (1), (3);
+             insert into note values ('b'), ('c'); insert into login values ('kim', 'Park'); update customer set visits = 1",
+        )?;
+        cluster.net.heal()?;
+        let await_incidents = |expected: &str| {
+            let open = "select string_agg(concat(kind, ' ', substr(relation, 8), key), ', ' order by kind, relation, key) from pgaa.open_incidents()";
+            cluster.eventually(RECOVERY_MAX, expected, |_| {
+                let found = all.map(|it| it.sql(open).unwrap_or_default());
+                ensure!(found == [expected; 2], "{found:?}");
+                Ok(())
+            })
+        };
+        let conflicts = "conflict customer{}, conflict login{}";
+        await_incidents(&format!(
+            "{conflicts}, orphan label{{1}}, orphan line{{5}}, orphan line{{6}}, orphan note{{b}}, orphan review{{5}}"
+        ))?;
+        let shown = a.order(&[
+            "conflict",
+            "show",
+            &a.sql("select id from pgaa.open_incidents() where relation = 'public.note'")?,
+        ])?;
+        ensure!(
+            shown.contains("public.note (b) refers to a row of public.product"),
+            "{shown}"
+        );
+        a.application_sql("insert into product values (1, 'a'), (4, 'b')")?;
+        await_incidents(conflicts).map(drop)
+    })
+}
+
+#[test]
 fn a_server_that_returns_writes_only_when_it_has_caught_up() -> Result<()> {
     play_with_locks(2, "", |cluster| {
         let all @ [a, b] = cluster.each()?;
@@ -83,8 +135,7 @@ fn lag_skips_no_lock_but_a_broken_stream_is_an_absence() -> Result<()> {
         let all @ [a, b] = cluster.each()?;
         cluster.change_schema(TABLE)?;
         write_everywhere(cluster, a, "insert into t values (1, 0), (2, 0)")?;
-        let blocker = Session::open(b)?;
-        blocker.query("begin; lock table gate")?;
+        let blocker = block_stream(b, "gate")?;
         a.application_sql("insert into gate values (1)")?;
         a.application_sql(&add(1, 1))?;
         let found =

@@ -1,9 +1,10 @@
-//! The judge of the locks: clients on all nodes share accounts and a queue of jobs, during a fault or a command.
+//! The judge of the locks: clients on all nodes share accounts, a queue of jobs, unique names, parents and numbers, during a fault or a command.
 //!
-//! A round without a partition MUST end without any conflict, with the right sums, and with each job done once. After a partition the
+//! A round without a partition MUST end without any conflict, with the right sums, with each job done once, and with no orphan or
+//! repeated number. After a partition the
 //! nodes must agree, and any conflict needs an incident.
 
-use super::{await_presence, ensure_no_conflict, play_with_locks, write_everywhere};
+use super::{await_presence, block_stream, ensure_no_conflict, play_with_locks, write_everywhere};
 use crate::{RECOVERY_MAX, seconds};
 use anyhow::{Context, Result, bail};
 use pgaa_harness::answers::{await_admin_answer, await_answer};
@@ -21,18 +22,24 @@ const SCHEMA: &str = "
     create table entry (id uuid primary key default gen_random_uuid(), branch int, account int, amount int);
     create table job (id int primary key, is_done bool default false);
     create index on job (id) where not is_done;
-    create table run (id uuid primary key default gen_random_uuid(), job int)";
+    create table run (id uuid primary key default gen_random_uuid(), job int);
+    create table parent (id serial primary key, name text unique);
+    create table child (id serial primary key, parent int references parent on delete cascade);
+    create table ticket (id serial primary key, guard text, number int)";
 
 const ROWS: &str = "
-    delete from account; delete from entry; delete from job; delete from run;
+    delete from account; delete from entry; delete from job; delete from run; truncate parent, child, ticket;
     insert into account select branch, id, 0 from generate_series(0, 2) branch, generate_series(0, 39) id;
     insert into job select generate_series(1, 3000)";
 
-/// The accounts that differ from their entries, the sum of all, and the jobs that have not run as often as they are done.
+/// The accounts that differ from their entries, the sum of all, the jobs that have not run as often as they are done, the orphans, and
+/// the numbers that were given twice.
 const ERRORS: &str = "
     select (select count(*) from account a where balance <> (select coalesce(sum(amount), 0) from entry where (branch, account) = (a.branch, a.id))),
            (select sum(balance) from account),
-           (select count(*) from job left join (select job, count(*) from run group by 1) r on r.job = id where coalesce(count, 0) <> is_done::int)";
+           (select count(*) from job left join (select job, count(*) from run group by 1) r on r.job = id where coalesce(count, 0) <> is_done::int),
+           (select count(*) from child c where not exists (select from parent where id = c.parent)),
+           (select count(*) - count(distinct (guard, number)) from ticket)";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Event {
@@ -125,7 +132,7 @@ fn run_round(cluster: &Cluster, seed: u64) -> Result<()> {
         settle_conflicts(cluster)?;
     } else {
         ensure_no_conflict(cluster)?;
-        await_answer(cluster, all, ERRORS, "0|0|0")?;
+        await_answer(cluster, all, ERRORS, "0|0|0|0|0")?;
     }
     println!(
         "seed {seed}: {event:?} on {}, commits {commits:?}: ok",
@@ -158,8 +165,8 @@ fn cause(
             .application_sql("alter table account add note text")
             .and_then(|_| victim.application_sql("alter table account drop note"))
             .map(drop),
-        Event::StallStream => victim
-            .application_sql("begin; lock table run in share mode; select pg_sleep(4); commit")
+        Event::StallStream => block_stream(victim, "run")?
+            .query("select pg_sleep(4); commit")
             .map(drop),
         Event::ShortCut => {
             cluster.net.isolate(victim.name())?;
@@ -194,7 +201,13 @@ fn settle_conflicts(cluster: &Cluster) -> Result<()> {
                   except select split_part(relation, '.', 2) from pgaa.incident i where not exists (select from pgaa.incident_decision where id = i.id)";
     await_admin_answer(cluster, &all, silent, "")?;
     if all[0].sql("select count(*) from pgaa.open_incidents()")? == "0" {
-        await_answer(cluster, &all, ERRORS, "0|0|0")?;
+        // Numbers that both sides have given are no violation that the database knows of.
+        await_answer(
+            cluster,
+            &all,
+            &format!("select a, b, c, d from ({ERRORS}) e (a, b, c, d)"),
+            "0|0|0|0",
+        )?;
     } else {
         all[0].order(&["conflict", "accept", "--all"])?;
     }
@@ -205,6 +218,8 @@ fn settle_conflicts(cluster: &Cluster) -> Result<()> {
 /// Most transfers stay in the node's own branch. Some lock their accounts in any order, and so meet deadlocks.
 fn random_transaction(random: &mut StdRng, branch: usize) -> String {
     if random.random_bool(0.3) {
+        return guarded_transaction(random);
+    } else if random.random_bool(0.3) {
         return "with next as (select id from job where not is_done order by id limit 1 for update skip locked),
                      done as (update job set is_done = true where id = (table next) returning id)
                 insert into run (job) table done"
@@ -252,6 +267,30 @@ fn random_transaction(random: &mut StdRng, branch: usize) -> String {
     )
 }
 
+/// Relies on a constraint, an advisory lock, a table lock or the isolation level.
+fn guarded_transaction(random: &mut StdRng) -> String {
+    let name = random.random_range(0..8);
+    let take = |guard: &str| {
+        format!(
+            "insert into ticket (guard, number) select '{guard}', count(*) from ticket where guard = '{guard}'"
+        )
+    };
+    match random.random_range(0..20) {
+        0..4 => format!("insert into parent (name) values ('{name}') on conflict do nothing"),
+        4..9 => format!("insert into child (parent) select id from parent where name = '{name}'"),
+        9..12 => format!("delete from parent where name = '{name}'"),
+        12..16 => format!(
+            "select pg_advisory_xact_lock({name}); {}",
+            take(&name.to_string())
+        ),
+        16 => format!("lock ticket in share row exclusive mode; {}", take("table")),
+        _ => format!(
+            "set transaction isolation level serializable; {}",
+            take("serializable")
+        ),
+    }
+}
+
 fn run_client(
     (node, branch): (&Node, usize),
     seed: u64,
@@ -267,7 +306,7 @@ fn run_client(
         match session.query(&random_transaction(&mut random, branch)) {
             Ok(_) => _ = commits.fetch_add(1, SeqCst),
             Err(error) => match sqlstate(&error) {
-                Some("40001" | "40P01") => {}
+                Some("40001" | "40P01" | "23503") => {}
                 None | Some("57P01" | "57P02") => continue,
                 Some(_) => bail!(error),
             },

@@ -1,14 +1,13 @@
 //! Each kind of statement waits for another node's transaction, and then has the result that it has on one server.
 
 use super::{
-    await_presence, ensure_no_conflict, locks_of, outcome, play_with_locks, while_waiting,
-    write_everywhere,
+    Cases, await_presence, block_stream, ensure_no_conflict, hold, locks_of, outcome,
+    play_with_locks, requests_of, while_waiting, write_everywhere,
 };
 use crate::seconds;
 use anyhow::{Context, Result, ensure};
 use pgaa_harness::answers::await_answer;
 use pgaa_harness::cluster::Cluster;
-use pgaa_harness::node::Node;
 use pgaa_harness::session::Session;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::thread;
@@ -190,12 +189,6 @@ const AT_ONCE: &[[&str; 3]] = &[
     ],
 ];
 
-fn hold(node: &Node, statements: &str) -> Result<Session> {
-    let session = Session::open(node)?;
-    session.query(&format!("begin; {statements}"))?;
-    Ok(session)
-}
-
 /// The author is the holder, the waiter, and neither.
 #[test]
 fn statements_have_the_results_of_one_server() -> Result<()> {
@@ -203,37 +196,13 @@ fn statements_have_the_results_of_one_server() -> Result<()> {
         let all @ [a, b, _] = cluster.each()?;
         cluster.change_schema(SCHEMA)?;
         write_everywhere(cluster, a, "select lo_create(4242)")?;
-        for author in all {
-            let context =
-                |statements: &str| format!("with rows of {}, beside {statements}", author.name());
-            for [held, ending, waiting, expected] in CASES {
-                write_everywhere(cluster, author, ROWS)?;
-                let holder = hold(a, held)?;
-                let found =
-                    while_waiting(cluster, (b, waiting), || holder.query(ending).map(drop))?;
-                ensure!(
-                    found == *expected,
-                    "{}: {waiting} has got {found:?}",
-                    context(held)
-                );
-                drop(holder);
-                [a, b]
-                    .iter()
-                    .try_for_each(|it| write_everywhere(cluster, it, "select"))?;
-            }
-            for [held, other, expected] in AT_ONCE {
-                write_everywhere(cluster, author, ROWS)?;
-                let holder = hold(a, held)?;
-                let found = outcome(Session::open(b)?.text(other))?;
-                ensure!(
-                    found == *expected,
-                    "{}: {other} has got {found:?}",
-                    context(held)
-                );
-                holder.query("rollback")?;
-                write_everywhere(cluster, b, "select")?;
-            }
-        }
+        let cases = Cases {
+            rows: ROWS,
+            waiting: CASES,
+            at_once: AT_ONCE,
+        };
+        all.into_iter()
+            .try_for_each(|author| cases.check(cluster, author, [a, b]))?;
         ensure_no_conflict(cluster)
     })
 }
@@ -303,7 +272,7 @@ fn deadlocks_end_and_operators_see_the_waits() -> Result<()> {
 /// The stream waits for the session's table lock, and the session for a later commit in that stream.
 fn deadlock_with_a_stream(cluster: &Cluster) -> Result<()> {
     let all @ [a, b] = cluster.each()?;
-    let session = hold(b, "lock table note")?;
+    let session = block_stream(b, "note")?;
     a.application_sql("insert into note values (1)")?;
     a.application_sql(ADD)?;
     let found = outcome(session.text(ADD_TEN))?;
@@ -316,24 +285,19 @@ fn own_rows_and_rows_that_one_node_uses_cost_no_request() -> Result<()> {
     play_with_locks(2, "", |cluster| {
         let all @ [a, b] = cluster.each()?;
         cluster.change_schema(SCHEMA)?;
-        let requests = |node: &Node| {
-            anyhow::Ok(
-                node.sql("select pgaa.lock_report(false) ->> 'requests'")?
-                    .parse::<u64>()?,
-            )
-        };
         write_everywhere(
             cluster,
             a,
             "insert into t select generate_series(1, 50000), 0",
         )?;
+        let before = requests_of(a)?;
         write_everywhere(cluster, a, "update t set v = v + 1")?;
-        ensure!(requests(a)? == 0);
+        ensure!(requests_of(a)? == before);
         write_everywhere(cluster, b, "update t set v = v + 1")?;
         ensure!(
-            (1..1000).contains(&requests(b)?),
+            (1..1000).contains(&requests_of(b)?),
             "{} requests",
-            requests(b)?
+            requests_of(b)?
         );
         a.application_sql(
             "select from t where id = 1 for update nowait; update t set v = v + 1 where id = 1",
@@ -369,15 +333,11 @@ fn a_migration_with_a_backfill_succeeds_beside_writers_and_loses_no_update() -> 
                 outcome
             });
             while !is_over.load(SeqCst) {
-                match outcome(session.text(&format!(
-                    "update t set v = v + 1 where id = {} returning 1",
+                session.query(&format!(
+                    "update t set v = v + 1 where id = {}",
                     paid % 500 + 1
-                )))?
-                .as_str()
-                {
-                    "1" => paid += 1,
-                    other => ensure!(other == "40P01", "{other}"),
-                }
+                ))?;
+                paid += 1;
             }
             migration.join().ok().context("panicked")?
         })?;

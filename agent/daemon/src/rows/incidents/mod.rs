@@ -26,6 +26,12 @@ const CLOSE_ORPHANS: Job = Job::every(
 )
 .in_stages(has_incidents);
 
+const SEARCH_ORPHANS: Job = Job::polling(
+    "searching for orphans after an absence",
+    Duration::from_secs(5),
+)
+.in_stages(has_incidents);
+
 /// Runs until the agent stops.
 pub async fn run(node: Arc<RowsContext>) {
     let close_orphans = || async {
@@ -35,7 +41,18 @@ pub async fn run(node: Arc<RowsContext>) {
             Ok(())
         }
     };
+    let search_orphans = async {
+        let (mut runner, mut search) = (
+            SEARCH_ORPHANS.runner(&node),
+            orphans::ValueSearch::default(),
+        );
+        loop {
+            runner.await_due().await;
+            runner.finish(search.run_after_absence(&node).await);
+        }
+    };
     tokio::join!(
+        search_orphans,
         COUNT.repeat(&node, || refresh_summary(&node)),
         CLOSE_ORPHANS.repeat(&node, close_orphans)
     );

@@ -74,6 +74,40 @@ async fn record_orphans(node: &RowsContext, orphans: &Orphans) -> anyhow::Result
     Ok(())
 }
 
+/// Searches for orphans of foreign keys that refer to other columns than a key. The row check knows only keys, so it misses those.
+#[derive(Default)]
+pub(super) struct ValueSearch {
+    last_return: Option<i64>,
+    /// For each referring table, the count of removals at its last search.
+    removals: BTreeMap<String, i64>,
+}
+
+impl ValueSearch {
+    /// The locks prevent orphans otherwise, so it reads the tables only after an absence.
+    pub(super) async fn run_after_absence(
+        &mut self,
+        node: &Arc<RowsContext>,
+    ) -> anyhow::Result<()> {
+        let last_return = node.postgres.rows.last_return().await?;
+        if last_return.is_none() || last_return == self.last_return {
+            return Ok(());
+        }
+        let mut tables = node.postgres.rows.tables_referring_to_values().await?;
+        tables.retain(|table, removals| self.removals.get(table).unwrap_or(&0) != removals);
+        for (table, removals) in tables {
+            let (participants, _) = Participants::gather(node);
+            let found = orphans::in_table(&participants, &[participants.me()], &table, false).await;
+            found.map_err(|failure| anyhow!("{table}: {failure}"))?;
+            // A peer that is still absent may have more rows that refer to these.
+            if participants.silent().is_empty() {
+                self.removals.insert(table, removals);
+            }
+        }
+        self.last_return = last_return;
+        Ok(())
+    }
+}
+
 /// Closes the incidents of rows that are no orphans any more.
 pub(super) async fn close_corrected(node: &Arc<RowsContext>) -> anyhow::Result<()> {
     let open = node

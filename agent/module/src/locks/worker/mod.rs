@@ -4,6 +4,7 @@ mod holders;
 mod links;
 mod members;
 mod server;
+mod table_locks;
 
 use super::report::Traffic;
 use super::shared::{is_worker_ready, shared, slots};
@@ -26,6 +27,9 @@ pub const ENTRY_POINT: &str = "pgaa_locks_main";
 
 /// The interval between two attempts to start it.
 const START_MS: Millis = 200;
+
+/// Nothing announces that a stream waits for a table lock, so the worker checks this often while it holds one.
+const PASS_MS: Millis = 2;
 
 /// Parallel queries free their processes within this time, or else the server has too few.
 const START_MAX_MS: Millis = 30_000;
@@ -92,6 +96,7 @@ extern "C-unwind" fn on_exit(_code: c_int, _argument: pg_sys::Datum) {
         .all()
         .iter()
         .for_each(|it| it.store(0, SeqCst));
+    pg::lock_queue::release_all();
     shared.worker_place.store(0, SeqCst);
     shared.worker.store(0, SeqCst);
 }
@@ -180,7 +185,13 @@ impl Worker {
         }
         self.note_absence();
         report::answer(&mut self.locks, &self.traffic);
-        pause
+        let table_locks = &self.locks.server.table_locks;
+        table_locks.pass_replication();
+        if table_locks.is_empty() {
+            pause
+        } else {
+            pause.min(PASS_MS)
+        }
     }
 
     fn read_mail(&mut self, now: Millis) {
@@ -215,7 +226,10 @@ impl Worker {
         }
     }
 
-    fn note_absence(&self) {
+    fn note_absence(&mut self) {
+        self.locks
+            .peer_states()
+            .for_each(|(peer, state)| self.traffic.note_peer(peer, state));
         if self
             .locks
             .peer_states()

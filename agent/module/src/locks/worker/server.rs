@@ -3,12 +3,13 @@
 use super::holders;
 use super::links::Links;
 use super::members::Members;
+use super::table_locks::TableLocks;
+use crate::locks::names::{self, Kind, Space};
+use crate::locks::now_ms;
 use crate::locks::shared::{self, shared, slots};
-use crate::locks::{names, now_ms};
 use crate::mesh::progress;
 use crate::mesh::streams::{self, Inline};
-use crate::pg::lock_table::{self, RelationLock};
-use crate::pg::{self, lock_waits, processes, wal};
+use crate::pg::{self, lock_table, lock_waits, processes, wal};
 use pgaa_locks::{
     Message, Millis, Mode, Node, Position, Reply, Rows, STREAMS, Server, Session, Table,
     Transaction,
@@ -21,6 +22,9 @@ use std::sync::atomic::Ordering::SeqCst;
 /// Stands for all prepared transactions.
 const PREPARED: Session = -1;
 
+/// Stands for all transactions of a session that holds advisory locks.
+const ADVISORY_SERIAL: u64 = u64::MAX;
+
 /// A disk that completes no write for this long hangs. The worker then hangs too, so that its peers find this node absent.
 const FLUSH_MAX_MS: Millis = 5_000;
 
@@ -30,6 +34,7 @@ pub struct LocalServer {
     pub slots: BTreeMap<Session, usize>,
     /// The sessions that have got a reply, and whether that was a deadlock.
     pub answered: Vec<(Session, bool)>,
+    pub table_locks: TableLocks,
     origins: BTreeMap<Node, u16>,
     /// Behind all commits before the worker's start.
     started_at: Position,
@@ -43,6 +48,7 @@ impl LocalServer {
             links: Links::new(me, listener),
             slots: BTreeMap::new(),
             answered: Vec::new(),
+            table_locks: TableLocks::default(),
             origins: BTreeMap::new(),
             started_at: wal::end(),
             unflushed: (0, 0),
@@ -71,82 +77,72 @@ impl LocalServer {
             .all()
             .iter()
             .filter(|it| it.load(SeqCst) != 0);
-        table_names(noted.map(|it| it.swap(0, SeqCst).into()).collect())
+        spaces_in(noted.map(|it| it.swap(0, SeqCst)).collect(), &[Kind::Row])
+            .into_iter()
+            .map(|it| it.table)
+            .collect()
     }
 }
 
-fn table_names(tables: Vec<Oid>) -> Vec<Table> {
+fn spaces_in(tables: BTreeSet<u32>, kinds: &[Kind]) -> Vec<Space> {
     if tables.is_empty() {
         return Vec::new();
     }
+    let tables = tables
+        .into_iter()
+        .map(Oid::from)
+        .filter(|it| pg::relation_kind(*it) == pg_sys::RELKIND_RELATION);
     pg::in_committed_transaction(|| {
         tables
-            .into_iter()
-            .filter(|it| pg::relation_kind(*it) == pg_sys::RELKIND_RELATION)
-            .map(names::table_name)
+            .flat_map(|table| kinds.iter().map(move |kind| kind.in_table(table)))
             .collect()
     })
+}
+
+pub fn is_stream(pid: i32) -> bool {
+    pid != 0
+        && streams::with_all(|all| all.iter().any(|it| [it.worker, it.borrower].contains(&pid)))
 }
 
 /// Names processes as the protocol does.
 fn sessions(pids: Vec<i32>) -> Vec<Session> {
     let session = |pid: i32| match pid {
         0 => PREPARED,
-        _ if streams::with_all(|all| {
-            all.iter().any(|it| [it.worker, it.borrower].contains(&pid))
-        }) =>
-        {
-            STREAMS
-        }
+        _ if is_stream(pid) => STREAMS,
         _ => pid,
     };
     pids.into_iter().map(session).collect()
 }
 
-fn open_transactions() -> impl Iterator<Item = Transaction> {
-    let serials = slots().iter().map(|it| it.serial.load(SeqCst)).enumerate();
-    serials
-        .filter(|(_, serial)| *serial != 0)
-        .map(|(index, serial)| Transaction {
-            session: processes::pid_at(index),
+/// The open transactions whose slots are `wanted`.
+fn open_transactions(wanted: impl Fn(&shared::Slot) -> bool) -> impl Iterator<Item = Transaction> {
+    slots().iter().enumerate().filter_map(move |(place, slot)| {
+        let serial = slot.serial.load(SeqCst);
+        (serial != 0 && wanted(slot)).then(|| Transaction {
+            session: processes::pid_at(place),
             serial,
         })
+    })
 }
 
-/// The transactions that have locked a table which is `wanted`, and have its intent lock. A prepared one has no slot.
-fn table_users(wanted: impl Fn(Oid) -> bool) -> Vec<(Oid, Transaction)> {
-    let places: BTreeMap<i32, usize> = (0..slots().len())
-        .map(|place| (processes::pid_at(place), place))
-        .collect();
-    let user = |it: RelationLock| {
-        if it.pid == 0 {
-            return Some((
-                it.relation,
-                Transaction {
-                    session: PREPARED,
-                    serial: 0,
-                },
-            ));
-        }
-        let slot = &slots()[*places.get(&it.pid)?];
-        let transaction = Transaction {
-            session: it.pid,
-            serial: slot.serial.load(SeqCst),
-        };
-        (transaction.serial != 0
-            && slot.has_bit(
-                shared::with_mode(names::intent_of(it.relation).hash, Mode::Share),
-                true,
-            ))
-        .then_some((it.relation, transaction))
-    };
-    let locks = lock_table::relation_locks().into_iter();
-    pg::in_committed_transaction(|| {
-        locks
-            .filter(|it| it.held >= pg_sys::RowShareLock && wanted(it.relation))
-            .filter_map(user)
-            .collect()
+/// In this order: a session notes a lock that outlasts its transaction before that ends.
+fn advisory_users() -> impl Iterator<Item = Transaction> {
+    let table = Kind::Advisory.in_table(Oid::INVALID).hash;
+    slots().iter().enumerate().filter_map(move |(place, slot)| {
+        let session = processes::pid_at(place);
+        let is_user = slot.tables.contains(table)
+            || session != 0 && slot.advisory_pid.load(SeqCst) == session;
+        is_user.then_some(Transaction {
+            session,
+            serial: ADVISORY_SERIAL,
+        })
     })
+}
+
+fn has_prepared() -> bool {
+    let holds_advisory_lock = || lock_table::advisory_locks().iter().any(|it| it.pid == 0);
+    pg::may_have_prepared()
+        && (!holders::prepared_users(|_| true).is_empty() || holds_advisory_lock())
 }
 
 impl Server for LocalServer {
@@ -193,42 +189,95 @@ impl Server for LocalServer {
         if pg::may_have_prepared() || slots().iter().enumerate().any(is_unstored) {
             return wal::flush(wal::end());
         }
-        let hash = names::hash_of(&Rows::of_table(table.clone()));
-        wal::flush(
-            shared()
-                .last_commits
-                .at(hash)
-                .load(SeqCst)
-                .max(self.started_at),
-        )
+        // What these protect lies in any table: the rows that refer to a key, or whatever an application has in mind.
+        let last = match Kind::of(table) {
+            Kind::Reference | Kind::Table | Kind::Advisory => &shared().last_commit,
+            Kind::Row | Kind::Value | Kind::Serializable => {
+                shared().last_commits.at(Space::new(table.clone()).commits)
+            }
+        };
+        wal::flush(last.load(SeqCst).max(self.started_at))
     }
 
     fn holders(&mut self, row: &Rows, mode: Mode) -> Vec<Session> {
+        if matches!(mode, Mode::Table(_)) {
+            return sessions(self.table_locks.holders(row, mode));
+        }
         let mut pids = holders::in_slots(row, mode);
-        pids.extend(pg::in_committed_transaction(|| holders::in_heap(row, mode)));
+        pids.extend(pg::in_committed_transaction(|| {
+            holders::in_server(row, mode)
+        }));
         sessions(pids)
     }
 
-    fn users(&mut self, table: &Table) -> Vec<Transaction> {
-        let oid = pg::in_committed_transaction(|| names::find_table(table));
-        table_users(|it| it == oid)
-            .into_iter()
-            .map(|(_, user)| user)
-            .collect()
+    fn block(&mut self, table: &Rows, mode: Mode) {
+        if let Mode::Table(mode) = mode {
+            self.table_locks.block(table, mode);
+        }
     }
 
+    fn unblock(&mut self, table: &Rows, mode: Mode) {
+        self.table_locks.unblock(table, mode);
+    }
+
+    fn blocked_sessions(&mut self, table: &Rows, mode: Mode) -> Vec<Session> {
+        self.table_locks.blocked(table, mode)
+    }
+
+    fn fail_blocked(&mut self, session: Session) {
+        self.table_locks.fail(session);
+    }
+
+    fn note_peer_commit(&mut self, table: &Table, peer: Node) {
+        if let Some(origin) = self
+            .origins
+            .get(&peer)
+            .filter(|_| Kind::of(table) == Kind::Serializable)
+        {
+            shared()
+                .serialized_xids
+                .at((*origin).into())
+                .store(progress::last_xid(*origin), SeqCst);
+            shared().serialized_at.store(pg::now(), SeqCst);
+        }
+    }
+
+    /// In this order: one may be prepared meanwhile.
+    fn users(&mut self, table: &Table) -> Vec<Transaction> {
+        let hash = Space::new(table.clone()).hash;
+        let mut users: Vec<_> = match Kind::of(table) {
+            Kind::Advisory => advisory_users().collect(),
+            _ => open_transactions(|slot| slot.tables.contains(hash)).collect(),
+        };
+        users.extend(has_prepared().then_some(Transaction {
+            session: PREPARED,
+            serial: 0,
+        }));
+        users
+    }
+
+    /// The locks without a table need no reservation, because each request for them asks all nodes.
     fn used_tables(&mut self) -> Vec<Table> {
-        let tables: BTreeSet<u32> = table_users(|_| true)
+        let locks = lock_table::relation_locks();
+        let tables = locks
+            .iter()
+            .filter(|it| it.strongest() >= pg_sys::RowShareLock)
+            .map(|it| it.object.into());
+        let spaces = spaces_in(tables.collect(), &[Kind::Row, Kind::Value, Kind::Reference]);
+        spaces
             .into_iter()
-            .map(|(table, _)| table.into())
-            .collect();
-        table_names(tables.into_iter().map(Oid::from).collect())
+            .map(|it| it.table)
+            .filter(|it| !self.users(it).is_empty())
+            .collect()
     }
 
     /// In this order: it may have been prepared meanwhile.
     fn is_running(&self, transaction: Transaction) -> bool {
-        open_transactions().any(|it| it == transaction)
-            || pg::may_have_prepared() && lock_table::relation_locks().iter().any(|it| it.pid == 0)
+        let is_open = match transaction.serial {
+            ADVISORY_SERIAL => advisory_users().any(|it| it == transaction),
+            _ => open_transactions(|_| true).any(|it| it == transaction),
+        };
+        is_open || has_prepared()
     }
 
     fn local_waits(&mut self) -> Vec<(Session, Session)> {

@@ -11,7 +11,9 @@ pub mod ties;
 pub use crate::mesh::scope::has_one_writer;
 pub use functions::fence_function;
 pub use lease::MESH;
-pub use session::{acknowledge_commit, fence_utility, fence_writes, require_home, with_home_hint};
+pub use session::{
+    acknowledge_commit, fence_utility, fence_writes, is_fenced, require_home, with_home_hint,
+};
 
 use crate::pg::boot_time_ms;
 use lease::Lease;

@@ -148,6 +148,11 @@ pub fn require_home(what: &str) -> Option<Term> {
     }
 }
 
+/// Does the current transaction belong to a home?
+pub fn is_fenced() -> bool {
+    TRANSACTION.get() != Transaction::Unfenced
+}
+
 /// Fences a utility statement. Those that control transactions also run in a failed one, which can't read catalogs.
 #[pg_guard]
 pub extern "C-unwind" fn fence_utility(statement: Tree) {

@@ -2,7 +2,6 @@
 
 use super::facts::Facts;
 use super::{parser, session, stack};
-use crate::locks::acquire;
 use crate::pg::{self, Call};
 use pgrx::pg_sys::{self, Datum};
 use pgrx::{IntoDatum, pg_guard};
@@ -18,12 +17,14 @@ pub extern "C-unwind" fn statement_is_no_op(_call: Call) -> Datum {
     stack::is_no_op().into()
 }
 
+/// # Safety
+///
+/// The arguments must have the types of the SQL declaration.
 #[pg_guard]
-pub extern "C-unwind" fn pause_remote_writers(call: Call) -> Datum {
+pub unsafe extern "C-unwind" fn lock_changed_tables(call: Call) -> Datum {
     pg::require_superuser();
-    call.oid(0)
-        .filter(|_| stack::blocks_writers_for_long())
-        .inspect(|table| acquire::pause_remote_writers(*table));
+    // SAFETY: the function is strict, and takes a text.
+    stack::lock_tables(unsafe { pg::c_string(call.value(0)) });
     Datum::null()
 }
 

@@ -5,6 +5,7 @@ use super::portable::PortableText;
 use super::session::{self, Settings};
 use super::temporary::{self, Subject};
 use super::{adapt, clock, event_triggers, first_commit, no_op, parser, role_clause, volatility};
+use crate::locks::{acquire, known_tables, tables};
 use crate::mesh::own_function::call_own_function;
 use crate::mesh::scope::{self, Identity, Scope};
 use crate::mesh::worker;
@@ -132,6 +133,7 @@ pub unsafe extern "C-unwind" fn enter_statement(
             event_trigger: None,
         };
         FRAMES.with_borrow_mut(|frames| frames.push(frame));
+        known_tables::note_schema_change();
         event_triggers::keep_own_enabled();
         let is_users = Identity::current().scope() == Scope::Application;
         if fires_none && is_users && !scope::is_mesh_process() {
@@ -269,22 +271,22 @@ pub fn innermost_statement() -> Option<Rc<Captured>> {
     Some(captured)
 }
 
-/// Does the innermost statement lock its table against writers, in a transaction block or a function?
-pub fn blocks_writers_for_long() -> bool {
-    let Some((planned, source)) = with_innermost(|frame| (frame.planned, frame.source)) else {
-        return false;
+/// Takes the innermost statement's table locks on all nodes. Its names are looked up as its role, with this `search_path`.
+pub fn lock_tables(path: &CStr) {
+    let Some((planned, role)) =
+        with_innermost(|frame| (frame.planned, frame.role)).filter(|_| acquire::takes_locks())
+    else {
+        return;
     };
-    // SAFETY: the statement is running, and the function only reads its commands.
-    unsafe {
-        let blocks_writers = match Tree::new((*planned).utilityStmt).node() {
-            Node::AlterTable(alter) => {
-                pg_sys::AlterTableGetLockLevel(alter.cmds).cast_unsigned() >= pg_sys::ShareLock
-            }
-            Node::CreateIndex(index) => !index.concurrent,
-            _ => false,
-        };
-        blocks_writers && (pg_sys::IsTransactionBlock() || source != pg_sys::debug_query_string)
-    }
+    // SAFETY: the statement is running.
+    let statement = unsafe { Tree::new((*planned).utilityStmt) };
+    let targets = pg::with_settings_level(false, || {
+        pg::set_parameter(c"search_path", path, pg_sys::GucAction::GUC_ACTION_SAVE);
+        Identity::current()
+            .with_role(role)
+            .run(|| tables::targets_of(statement))
+    });
+    tables::lock_everywhere(&targets, true);
 }
 
 fn with_innermost<T>(use_frame: impl FnOnce(&mut Frame) -> T) -> Option<T> {

@@ -6,7 +6,8 @@
 -- refer to nothing: among those of these keys, or among those that refer to these keys. A foreign key
 -- to other columns than the primary key is not looked at from that side. Then, for the foreign keys of
 -- the tables, a query ($1 text[] key behind which, $2 text[] last key) for those in a range of
--- its keys; NULL for the foreign keys to them. Follows columns.sql. Reads only.
+-- its keys; NULL for the foreign keys to them. In a table without a key, the missing values stand for their
+-- orphans, and there is only one range. Follows columns.sql. Reads only.
 -- The subquery runs for each table: joins of all their keys would take quadratic time.
 SELECT q.* FROM pg_catalog.unnest($1::text[]) AS asked(name), pg_catalog.to_regclass(asked.name) AS it(oid), LATERAL (
 WITH keys AS (
@@ -30,7 +31,9 @@ WITH keys AS (
                         pg_catalog.format(r.written, pg_catalog.format('p.%I', r.attname)),
                         pg_catalog.format(f.written, pg_catalog.format('c.%I', f.attname)))
                END, ' AND ') AS same,
-           pg_catalog.string_agg(pg_catalog.format('c.%I IS NOT NULL', f.attname), ' AND ') AS whole
+           pg_catalog.string_agg(pg_catalog.format('c.%I IS NOT NULL', f.attname), ' AND ') AS whole,
+           pg_catalog.format('pg_catalog.concat_ws('', '', %s)', pg_catalog.string_agg(
+               pg_catalog.format(f.written, pg_catalog.format('c.%I', f.attname)), ', ' ORDER BY f.attname)) AS missing
       FROM keys
      CROSS JOIN LATERAL ROWS FROM (pg_catalog.unnest(keys.conkey), pg_catalog.unnest(keys.confkey))
            AS a(here, there)
@@ -93,20 +96,18 @@ WITH keys AS (
      WHERE c.oid = ANY (ARRAY(SELECT k.conrelid FROM keys AS k UNION SELECT k.confrelid FROM keys AS k))
 )
 SELECT k.conname::text, c.name, p.name,
-       pg_catalog.format(w.one, pg_catalog.format(
-           'SELECT ARRAY[%s] FROM %s AS c WHERE EXISTS (SELECT FROM (SELECT %s FROM %s OFFSET 0) AS g WHERE %s) AND %s '
-           'AND NOT EXISTS (SELECT FROM %s AS p WHERE %s) LIMIT 1000',
-           child.texts, c.source,
-           CASE WHEN k.referred THEN r.given ELSE child.given END,
-           CASE WHEN k.referred THEN parent.asked ELSE child.asked END,
-           CASE WHEN k.referred THEN r.is_given ELSE child.is_given END,
-           pairs.whole, p.source, pairs.same)),
-       CASE WHEN NOT k.referred THEN pg_catalog.format(w.range, pg_catalog.format(
-           'SELECT ARRAY[%s] FROM %s AS c '
-           'WHERE ($1::text[] IS NULL OR (%s) > (%s)) AND ($2::text[] IS NULL OR (%s) <= (%s)) AND %s '
-           'AND NOT EXISTS (SELECT FROM %s AS p WHERE %s) LIMIT 1000',
-           child.texts, c.source, child.names, child.after, child.names, child.upto,
-           pairs.whole, p.source, pairs.same)) END
+       pg_catalog.format(w.one, pg_catalog.format(o.query, CASE
+           WHEN k.referred OR child.indrelid IS NOT NULL THEN pg_catalog.format(
+               'EXISTS (SELECT FROM (SELECT %s FROM %s OFFSET 0) AS g WHERE %s)',
+               CASE WHEN k.referred THEN r.given ELSE child.given END,
+               CASE WHEN k.referred THEN parent.asked ELSE child.asked END,
+               CASE WHEN k.referred THEN r.is_given ELSE child.is_given END)
+           ELSE pairs.missing || ' = ANY ($1::text[])' END)),
+       CASE WHEN NOT k.referred THEN pg_catalog.format(w.range, pg_catalog.format(o.query, CASE
+           WHEN child.indrelid IS NOT NULL THEN pg_catalog.format(
+               '($1::text[] IS NULL OR (%s) > (%s)) AND ($2::text[] IS NULL OR (%s) <= (%s))',
+               child.names, child.after, child.names, child.upto)
+           ELSE '$1::text[] IS NULL AND $2::text[] IS NULL' END)) END
   FROM keys AS k
   JOIN pairs ON pairs.oid = k.oid AND pairs.referred = k.referred
   JOIN names AS c ON c.oid = k.conrelid
@@ -119,9 +120,19 @@ SELECT k.conname::text, c.name, p.name,
                       'SELECT pgaa.run_as(%L, NULL, %%L, $1::text[], $2::text[], ''{}'')', c.owner)
                   ELSE '%s' END AS range
       ) AS w
-  JOIN primaries AS child ON child.indrelid = k.conrelid
+  LEFT JOIN primaries AS child ON child.indrelid = k.conrelid
+ CROSS JOIN LATERAL (
+      -- For a format, which gets the condition on the rows.
+      SELECT pg_catalog.concat(
+                 pg_catalog.replace(pg_catalog.format('SELECT %s FROM %s AS c WHERE %s AND NOT EXISTS (SELECT FROM %s AS p WHERE %s)',
+                     CASE WHEN child.indrelid IS NULL THEN pg_catalog.format('DISTINCT ARRAY[%s]', pairs.missing)
+                          ELSE pg_catalog.format('ARRAY[%s]', child.texts) END,
+                     c.source, pairs.whole, p.source, pairs.same), '%', '%%'),
+                 ' AND %s LIMIT 1000')) AS o(query)
   LEFT JOIN primaries AS parent ON parent.indrelid = k.confrelid
   LEFT JOIN refers AS r ON r.oid = k.oid AND r.width = parent.width
- WHERE NOT k.referred OR r.given IS NOT NULL
+ WHERE (NOT k.referred OR r.given IS NOT NULL)
+   -- Each partition has the foreign key too.
+   AND (child.indrelid IS NOT NULL OR c.source ^@ 'ONLY ')
  ORDER BY 1, 2, k.referred
 ) AS q(name, child, parent, keys_query, range_query)

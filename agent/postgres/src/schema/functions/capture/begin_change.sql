@@ -54,9 +54,7 @@ BEGIN
         PERFORM pgaa.refuse_repeated_migration(pgaa.statement_text());
     END IF;
     PERFORM pgaa.refuse_on_newer_server();
-    IF tag IN ('ALTER TABLE', 'CREATE INDEX') THEN
-        PERFORM pgaa.pause_remote_writers(t.oid) FROM pgaa.target_of(facts) AS t(oid) WHERE pgaa.is_owned_by_author(facts, t.oid);
-    END IF;
+    PERFORM pgaa.lock_changed_tables(facts -> 'path' ->> 0) WHERE NOT pgaa.statement_is_no_op();
     IF EXISTS (SELECT FROM pgaa.invalid_index) THEN
         PERFORM pgaa.publish_index_states(false) WHERE NOT facts ? 'concurrently';
         -- A script may simply create a unique index again whose concurrent build has failed.

@@ -35,12 +35,12 @@ BEGIN
 END
 $function$;
 
--- Rails, Prisma and others take an advisory lock, so that a second migration waits and then finds nothing to do. That lock
--- holds on one node only. A second migration on another node is ended at its first statement, which the last holder of the
--- lease has just run: else the two would take turns, and both could fail.
+-- Rails, Prisma and others take an advisory lock, so that a second migration waits and then finds nothing to do. With the locks
+-- off, that holds on one node only. A second migration on another node is then ended at its first statement, which the last holder
+-- of the lease has just run: else the two would take turns, and both could fail.
 CREATE OR REPLACE FUNCTION pgaa.refuse_repeated_migration(next text) RETURNS void LANGUAGE plpgsql AS $function$
 BEGIN
-    IF NOT EXISTS (
+    IF pg_catalog.current_setting('pgaa.row_locks', true) = 'on' OR NOT EXISTS (
            -- Some take it in a second session.
            SELECT FROM pg_catalog.pg_locks AS l
              JOIN pg_catalog.pg_stat_activity AS a ON a.pid = l.pid AND a.usename = session_user
@@ -53,7 +53,7 @@ BEGIN
              JOIN pgaa.schema_change AS c ON c.node = t.node AND c.term = t.term
             WHERE c.statement = next AND t.ended_at > pg_catalog.transaction_timestamp() - interval '2 s') THEN
         RAISE EXCEPTION 'another node has just run this statement: the same migration runs there'
-            USING ERRCODE = 'serialization_failure', DETAIL = 'Advisory locks hold on one node only.',
+            USING ERRCODE = 'serialization_failure', DETAIL = 'With pgaa.row_locks off, advisory locks hold on one node only.',
                   HINT = 'Run the migration again when the other one has ended. Connect all migrations to one node to avoid this.';
     END IF;
 END

@@ -1,15 +1,30 @@
 -- Row locks that hold across nodes. docs/design/row-locks.md
 
--- The module caches the answer until the table's definition or comment changes.
-CREATE OR REPLACE FUNCTION pgaa.has_row_locks(relation oid) RETURNS boolean
-    LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+-- Is it an application's table that replicates, and whose locks nobody has turned off?
+CREATE OR REPLACE FUNCTION pgaa.takes_locks(relation oid) RETURNS boolean LANGUAGE plpgsql STABLE AS $function$
 BEGIN
-    RETURN pgaa.set_of(relation) IS NOT NULL AND NOT pgaa.is_merged(relation)
+    RETURN pgaa.set_of(relation) IS NOT NULL
        AND EXISTS (SELECT FROM pg_catalog.pg_class AS c WHERE c.oid = relation AND c.relnamespace <> 'pgaa'::regnamespace)
        AND NOT EXISTS (
                SELECT FROM pg_catalog.pg_description AS d
                 WHERE d.objoid = ANY (relation || ARRAY(SELECT p.relid::oid FROM pg_catalog.pg_partition_ancestors(relation) AS p))
                   AND d.classoid = 'pg_catalog.pg_class'::regclass AND d.objsubid = 0 AND d.description ~* '@row_locks[(] *off *[)]');
+END
+$function$;
+
+-- The module caches the answer until the table's definition or comment changes.
+CREATE OR REPLACE FUNCTION pgaa.has_row_locks(relation oid) RETURNS boolean
+    LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+    RETURN pgaa.takes_locks(relation) AND NOT pgaa.is_merged(relation);
+END
+$function$;
+
+-- It must call only stable functions, so that LOCK TABLE takes no snapshot.
+CREATE OR REPLACE FUNCTION pgaa.has_table_locks(relation oid) RETURNS boolean
+    LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+    RETURN EXISTS (SELECT FROM pg_catalog.unnest(pgaa.with_heirs(ARRAY[relation])) AS h(oid) WHERE pgaa.takes_locks(h.oid));
 END
 $function$;
 
@@ -56,15 +71,15 @@ BEGIN
 END
 $function$;
 
--- This node's sessions that wait for a row across the nodes, once for each process that blocks them. A `blocking_pid` of 0 stands for
+-- This node's sessions that wait for a lock across the nodes, once for each process that blocks them. A `blocking_pid` of 0 stands for
 -- that node's apply workers, and -1 for a prepared transaction.
 CREATE OR REPLACE FUNCTION pgaa.lock_waits()
-    RETURNS TABLE (pid int4, relation text, waited interval, state text, blocking_node text, blocking_pid int4)
+    RETURNS TABLE (pid int4, kind text, relation text, waited interval, state text, blocking_node text, blocking_pid int4)
     LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
-SELECT w.pid, pg_catalog.format('%I.%I', w.schema, w."table"), w.wait_ms * interval '1 ms', w.state,
+SELECT w.pid, w.kind, CASE WHEN w."table" <> '' THEN pg_catalog.format('%I.%I', w.schema, w."table") END, w.wait_ms * interval '1 ms', w.state,
        r.report -> 'names' ->> coalesce(b.node, w.granter), b.pid
   FROM pgaa.lock_report(false) AS r(report)
  CROSS JOIN LATERAL pg_catalog.jsonb_to_recordset(r.report -> 'waits')
-       AS w(pid int4, schema text, "table" text, wait_ms int8, state text, granter text, blockers jsonb)
+       AS w(pid int4, kind text, schema text, "table" text, wait_ms int8, state text, granter text, blockers jsonb)
   LEFT JOIN LATERAL pg_catalog.jsonb_to_recordset(w.blockers) AS b(node text, pid int4) ON true
 $function$;

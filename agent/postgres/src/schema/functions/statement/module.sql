@@ -12,8 +12,8 @@ $function$;
 -- Does IF [NOT] EXISTS leave it nothing to do? Before the statement that is a forecast, and afterwards a fact.
 CREATE OR REPLACE FUNCTION pgaa.statement_is_no_op() RETURNS boolean LANGUAGE plpgsql AS 'BEGIN RETURN false; END';
 
--- Pauses this table's writers on the other nodes, if the transaction may go on to update its rows. docs/design/row-locks.md
-CREATE OR REPLACE FUNCTION pgaa.pause_remote_writers(relation oid) RETURNS void LANGUAGE plpgsql AS 'BEGIN END';
+-- Takes the statement's table locks on all nodes, and waits for those nodes' rows. docs/design/row-locks.md
+CREATE OR REPLACE FUNCTION pgaa.lock_changed_tables(path text) RETURNS void LANGUAGE plpgsql STRICT AS 'BEGIN END';
 
 -- What later event triggers run is no part of the statement.
 CREATE OR REPLACE FUNCTION pgaa.close_statement() RETURNS void LANGUAGE plpgsql AS $function$
