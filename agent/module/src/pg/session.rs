@@ -221,8 +221,12 @@ pub fn deadlock_timeout_ms() -> i32 {
 
 /// Ends this process normally.
 pub fn exit_process() -> ! {
+    // The bindings for PostgreSQL 18 don't say that it never returns.
+    unsafe extern "C-unwind" {
+        fn proc_exit(code: std::ffi::c_int) -> !;
+    }
     // SAFETY: PostgreSQL runs the callbacks, and doesn't return.
-    unsafe { pg_sys::proc_exit(0) }
+    unsafe { proc_exit(0) }
 }
 
 /// Runs reads in a transaction that commits, so that the database's statistics show no rollback. For workers that an error ends.

@@ -60,20 +60,21 @@ fn each_orphan_and_each_key_that_both_sides_have_written_is_reported() -> Result
             "create table product (id int primary key, sku text unique); create table review (id int primary key, product int references product);
              create table line (id int primary key, sku text references product (sku)); create table label (product int references product);
              create table note (sku text references product (sku)); create table login (name text primary key, person text);
-             create table customer (id int primary key, visits int)",
+             create table customer (id int primary key, visits int); create table job (id int primary key)",
         )?;
         write_everywhere(
             cluster,
             a,
-            "insert into product values (1, 'a'), (2, 'b'), (3, 'c'); insert into customer values (1, 0)",
+            "insert into product values (1, 'a'), (2, 'b'), (3, 'c'); insert into customer values (1, 0); insert into job values (1)",
         )?;
         cluster.net.isolate("b")?;
         a.application_sql(
-            "delete from product where id = 1; update product set sku = 'z' where id = 2; insert into login values ('kim', 'Lee'); delete from customer",
+            "delete from product where id = 1; update product set sku = 'z' where id = 2; insert into login values ('kim', 'Lee'); delete from customer;
+             delete from job",
         )?;
         b.application_sql(
             "insert into review values (5, 1), (6, 3); insert into line values (5, 'a'), (6, 'b'), (7, 'c'); insert into label values (1), (1), (3);
-             insert into note values ('b'), ('c'); insert into login values ('kim', 'Park'); update customer set visits = 1",
+             insert into note values ('b'), ('c'); insert into login values ('kim', 'Park'); update customer set visits = 1; delete from job",
         )?;
         cluster.net.heal()?;
         let await_incidents = |expected: &str| {
@@ -84,7 +85,7 @@ fn each_orphan_and_each_key_that_both_sides_have_written_is_reported() -> Result
                 Ok(())
             })
         };
-        let conflicts = "conflict customer{}, conflict login{}";
+        let conflicts = "conflict customer{}, conflict job{}, conflict login{}";
         await_incidents(&format!(
             "{conflicts}, orphan label{{1}}, orphan line{{5}}, orphan line{{6}}, orphan note{{b}}, orphan review{{5}}"
         ))?;

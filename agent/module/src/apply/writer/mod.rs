@@ -192,9 +192,7 @@ impl<'a> Writer<'a> {
             let action = new.map_or(Action::Delete, |_| Action::Update);
             let new_key = new.and_then(|new| Access::by_key(table, new));
             let is_taken = new_key.is_some_and(|key| key.find(table, |_| true).is_some());
-            if new.is_some() {
-                locks::conflicts::note_conflict(table.relation);
-            }
+            locks::conflicts::note_conflict(table.relation);
             conflicts::note_missing(action, table.form(new.unwrap_or(old), None), is_taken);
             return Outcome::Settled;
         };
