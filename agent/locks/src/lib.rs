@@ -3,6 +3,7 @@
 //! The server module runs one [`Locks`] on each node, and the simulation runs the same code in virtual time. So this crate
 //! must not know PostgreSQL, sockets or the clock: it reaches them through [`Server`].
 
+mod blocks;
 mod deadlock;
 mod links;
 mod message;
@@ -12,6 +13,9 @@ mod reservations;
 mod server;
 mod terms;
 
+pub use blocks::{
+    Account, Block, BlockMessage, Blocks, Holding, Index, Lanes, Ledger, Need, SequenceId,
+};
 pub use links::{PeerState, SILENCE_MAX_MS};
 pub use message::{Heartbeat, Message, Wait};
 pub use requests::{Granters, Reply, Request, RequestState};
@@ -91,6 +95,7 @@ impl<S: Server> Locks<S> {
             Message::Reserve { id, scope } => self.take_reservation(from, id, scope),
             Message::Reserved { id, positions } => self.take_consent(from, id, &positions),
             Message::Withdraw { id, position } => self.take_withdrawal(from, id, position),
+            Message::Blocks(_) => {}
         }
     }
 

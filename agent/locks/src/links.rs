@@ -3,7 +3,7 @@
 //! Absence is a state of a pair of nodes. It follows from silence alone, never from a request that takes long.
 
 use crate::{Heartbeat, Locks, Message, Millis, Node, Position, Server};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The interval between two heartbeats.
 pub(crate) const HEARTBEAT_MS: Millis = 250;
@@ -164,6 +164,16 @@ impl<S: Server> Locks<S> {
     /// How this node treats each peer.
     pub fn peer_states(&self) -> impl Iterator<Item = (Node, PeerState)> {
         self.links.iter().map(|(peer, link)| (*peer, link.state))
+    }
+
+    /// All peers, and whether each is connected or may soon be.
+    #[must_use]
+    pub fn answering_peers(&self) -> BTreeMap<Node, bool> {
+        let answers = |link: &Link| link.is_connected || link.state != PeerState::Absent;
+        self.links
+            .iter()
+            .map(|(peer, link)| (*peer, answers(link)))
+            .collect()
     }
 
     pub(crate) fn peers(&self) -> Vec<Node> {

@@ -61,6 +61,8 @@ pub enum Message {
         /// It lasts until this commit of the sender is visible.
         position: Position,
     },
+    /// It only shares the connection. The caller gives it to [`Blocks`](crate::Blocks).
+    Blocks(crate::BlockMessage),
 }
 
 /// A request as its granters see it.

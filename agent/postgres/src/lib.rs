@@ -30,6 +30,7 @@ pub use client::session::ServerAddress;
 pub use client::wire::{ServerRefusal, WireError};
 pub use conflicts::expiry::{Expired, Expiry};
 pub use copy::target::{CopyInto, CopySession};
+pub use ddl::blocks::LaneHolders;
 pub use ddl::changes::PastChange;
 pub use ddl::lease::{LeaseListener, LeaseObservation};
 pub use ddl::sequences::{SequenceCheck, SequenceFix};

@@ -1,5 +1,6 @@
 //! Row locks that hold across nodes: clients share rows on three or five nodes, while those pause, crash and lose packets.
 
+mod blocks;
 mod client;
 mod oracle;
 mod server;

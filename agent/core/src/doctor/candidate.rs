@@ -18,7 +18,6 @@ pub fn of_database(facts: &DatabaseFacts) -> Checkup {
         check_settings(facts),
         check_databases(facts),
         facts.check_keys(),
-        check_sequences(facts),
         check_constraints(facts),
         facts.large_objects(),
         facts.check_unreplicated(),
@@ -92,30 +91,11 @@ fn check_databases(facts: &DatabaseFacts) -> Vec<CheckLine> {
     check.or_ok("the server has no other database")
 }
 
-fn check_sequences(facts: &DatabaseFacts) -> Vec<CheckLine> {
-    let mut check = Check::new("sequences");
-    if facts.sequences.count > 0 {
-        let text = format!("each node needs its own values of {}", facts.sequences);
-        check.warn(
-            text,
-            "pgaa-agent sequences fix, before the second node joins",
-        );
-    }
-    if facts.narrow_sequences.count > 0 {
-        let text = format!(
-            "the nodes will divide the few values of {}",
-            facts.narrow_sequences
-        );
-        check.warn(text, "change these sequences and their columns to bigint");
-    }
-    check.or_ok("no column gets its values from a sequence")
-}
-
 fn check_constraints(facts: &DatabaseFacts) -> Vec<CheckLine> {
     let mut check = Check::new("constraints");
     if facts.second_unique.count > 0 {
         let text = format!(
-            "two nodes can accept the same unique value, and the older row then loses, in {}",
+            "during a partition two nodes can accept the same unique value, and the older row then loses, in {}",
             facts.second_unique
         );
         check.warn(

@@ -71,10 +71,6 @@ pub struct DatabaseFacts {
     pub second_unique: Names,
     /// Unlogged tables.
     pub unlogged: Names,
-    /// Sequences that feed columns.
-    pub sequences: Names,
-    /// The sequences whose column is narrower than `bigint`.
-    pub narrow_sequences: Names,
     /// Counted up to one more than [`crate::schema::unreplicated::LARGE_OBJECTS_MAX`].
     pub large_objects: u64,
     /// Does the role see the sessions of other roles?

@@ -80,7 +80,7 @@ pub fn of_mesh(facts: &MeshFacts<'_>) -> Checkup {
         facts.status(),
         database.check_keys(),
         facts.start_observed_check("sequences").or_ok(
-            "this node's ranges overlap with no other node's, and none is running out. Applications that need \
+            "no two nodes generate the same values, and no sequence is running out. Applications that need \
              rising or dense keys, such as Synapse and MediaWiki's updater, need writes.mode = \"home\"",
         ),
         facts.check_unreplicated("large_objects", |kind| kind == UnreplicatedKind::LargeObject),

@@ -37,7 +37,7 @@ const NAMED_MAX: usize = 3;
 
 pub(super) async fn run(node: &SchemaContext) {
     let (mut runner, mut checks) = (JOB.runner(node), Checks::default());
-    let mut is_first_done = false;
+    let (mut is_first_done, mut blocks) = (false, super::blocks::Upkeep::default());
     // These have no range left, which `status` reports.
     let mut exhausted = BTreeSet::new();
     loop {
@@ -48,7 +48,10 @@ pub(super) async fn run(node: &SchemaContext) {
         }
         is_first_done = true;
         let is_idle = *node.server.watch_idle().borrow();
-        let mut outcome = checks.run_if_due(node, is_idle).await;
+        let mut outcome = match checks.run_if_due(node, is_idle).await {
+            Ok(has_run) => blocks.run(node, has_run).await,
+            Err(error) => Err(error),
+        };
         let mut names = nearly_exhausted(node);
         names.extend(std::mem::take(&mut checks.ending));
         for name in &names - &exhausted {
@@ -97,11 +100,12 @@ struct Checks {
 }
 
 impl Checks {
-    async fn run_if_due(&mut self, node: &SchemaContext, is_idle: bool) -> anyhow::Result<()> {
+    /// Returns whether it was due.
+    async fn run_if_due(&mut self, node: &SchemaContext, is_idle: bool) -> anyhow::Result<bool> {
         self.is_settled &= is_idle;
         let began = node.clocks.mono();
         if self.is_settled || self.due.is_some_and(|due| began < due) {
-            return Ok(());
+            return Ok(false);
         }
         let found = node.postgres.ddl.check_sequences(&self.last).await;
         // Thousands of sequences take a while.
@@ -114,7 +118,7 @@ impl Checks {
         self.is_settled = is_idle && found.overlapping.is_empty() && found.ending.is_empty();
         self.ending.clone_from(&found.ending);
         self.last = found;
-        Ok(())
+        Ok(true)
     }
 }
 

@@ -3,5 +3,6 @@
 pub mod calls;
 pub mod executor;
 pub mod native;
+pub mod planner;
 pub mod start;
 pub mod utility;

@@ -41,6 +41,7 @@ fn function_by_name(name: &[u8]) -> Option<Function> {
         b"reconnect_receiver" => crate::mesh::streams::catalog::reconnect_receiver,
         b"serve_locks" => crate::locks::pipe::serve_locks,
         b"lock_state" => crate::locks::report::lock_state,
+        b"advance_counter" => crate::locks::sequences::advance_counter,
         b"has_gap" => crate::apply::continuity::has_gap,
         b"flush_wal" => crate::session::position::flush_wal,
         b"await_origin" => crate::session::position::await_origin,

@@ -1,5 +1,6 @@
 //! Recognises the values that only this node generates. No two nodes take the same value for their own, so it needs no request.
 
+use super::sequences::numbering::Numbering;
 use crate::pg::{self, Relation, sequence};
 use pgrx::pg_sys::{self, Datum, Oid};
 use std::ffi::CString;
@@ -62,13 +63,16 @@ impl Numbered {
         })
     }
 
-    /// Does the value lie in this node's range? The widths are those of `pgaa.is_range()`.
+    /// Does the value lie in a block or the range of this node? The widths are those of `pgaa.is_range()`.
     pub fn is_own(&self, value: Datum) -> bool {
         let value = match self.type_oid {
             pg_sys::INT2OID => (value.value() as i16).into(),
             pg_sys::INT4OID => (value.value() as i32).into(),
             _ => value.value() as i64,
         };
+        if let Some(numbering) = Numbering::of(self.sequence) {
+            return super::sequences::is_own(&numbering, value);
+        }
         sequence::definition(self.sequence).is_some_and(|it| {
             let width = it.max.saturating_sub(it.min).saturating_add(2);
             let is_range = width == 1 << 24

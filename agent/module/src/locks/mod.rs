@@ -13,6 +13,7 @@ mod names;
 pub mod pipe;
 pub mod queues;
 pub mod report;
+pub mod sequences;
 pub mod serializable;
 mod shared;
 pub mod tables;
@@ -44,6 +45,7 @@ pub fn install() {
     names::install();
     pg::index::install();
     queues::install();
+    sequences::install();
     shared::install();
     transaction::install();
 }

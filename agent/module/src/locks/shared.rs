@@ -4,7 +4,7 @@ use super::known_tables::KnownTable;
 use crate::mesh::streams::Inline;
 use crate::pg::processes;
 use crate::pg::shared_memory::{self, Area};
-use pgaa_locks::{Mode, Position};
+use pgaa_locks::{Block, Mode, Need, Position, SequenceId};
 use pgrx::{PGRXSharedMemory, PgLwLock, pg_guard, pg_shmem_init, pg_sys};
 use std::cell::UnsafeCell;
 use std::ffi::c_void;
@@ -65,6 +65,8 @@ pub struct Shared {
     /// The tables in which apply workers have found conflicts, until the worker takes them.
     pub conflicts: Hashed<AtomicU32, 61>,
     pub known_tables: Hashed<Guarded<KnownTable>, 2_039>,
+    pub sequences: Hashed<SequenceState, 509>,
+    pub counter_moves: Hashed<Moves, 1_021>,
     /// See `moves.rs`.
     pub movers: Hashed<AtomicU32, 4_093>,
     /// The wall-clock time at which the last absence of any peer ended; `i64::MAX` while one lasts.
@@ -72,6 +74,20 @@ pub struct Shared {
     /// How many reports were asked for, and how many of these the text answers.
     pub reports: [AtomicU64; 2],
     pub report: Guarded<Inline<u8, REPORT_BYTES_MAX>>,
+}
+
+/// What the worker shows of the sequences with one hash.
+pub struct SequenceState {
+    /// Rises whenever their blocks change.
+    pub changes: AtomicU64,
+    /// The newest first.
+    pub recent: Guarded<[(SequenceId, Block); 8]>,
+}
+
+/// How often sessions have moved the counters of the sequences with one hash.
+pub struct Moves {
+    pub begun: AtomicU64,
+    pub ended: AtomicU64,
 }
 
 /// The state of one process.
@@ -104,6 +120,10 @@ pub struct Mailbox {
     pub is_prepared: bool,
     /// The number of a request, and the reply to it.
     pub reply: Option<(u64, Inline<u8, REPLY_BYTES_MAX>)>,
+    /// Its request for values of a sequence, with a number.
+    pub need: Option<(u64, Need)>,
+    /// The answer to that number, with [`SequenceState::changes`].
+    pub values: Option<(u64, Option<(Block, u64)>)>,
 }
 
 /// A value under the one lightweight lock of this file.

@@ -61,7 +61,7 @@ pub fn install() {
 }
 
 /// Numbers also rise from one process to the next in the same slot.
-fn next_number() -> u64 {
+pub fn next_number() -> u64 {
     LAST_NUMBER.set((LAST_NUMBER.get() + 1).max(crate::mesh::flow::now_us()));
     LAST_NUMBER.get()
 }

@@ -17,6 +17,14 @@ fn open(name: &CStr, lock: u32) -> Option<OpenRelation> {
     pg::is_superuser(table.class().relowner).then_some(table)
 }
 
+/// `None` also if the lock isn't free. It lasts until the end of the transaction.
+pub fn open_if_unlocked(name: &CStr, lock: u32) -> Option<OpenRelation> {
+    let oid = pg::relation_oid(worker::own_schema(), name);
+    // SAFETY: any OID can be locked.
+    let is_locked = unsafe { pg_sys::ConditionalLockRelationOid(oid, lock.cast_signed()) };
+    is_locked.then(|| open(name, pg_sys::NoLock))?
+}
+
 /// The newest value of a boolean or integer column of `pgaa.local`. Keeps no lock. Needs a transaction.
 pub fn read_local_column(column: &CStr) -> Option<usize> {
     let table = open(c"local", pg_sys::AccessShareLock)?;

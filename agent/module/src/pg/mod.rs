@@ -11,6 +11,7 @@ pub mod client;
 pub mod disk;
 mod executor;
 pub mod generated;
+pub mod identities;
 pub mod index;
 pub mod layout;
 pub mod libpq;

@@ -1,7 +1,15 @@
 //! Sequences, and the columns that they feed.
 
-use super::{CacheEntry, OpenRelation, Relation};
-use pgrx::pg_sys::{self, NodeTag, Oid};
+use super::{CacheEntry, OpenRelation, Relation, Scan};
+use pgrx::pg_sys::{self, Datum, NodeTag, Oid};
+
+/// `SequenceRelationId`
+const CATALOG: Oid = Oid::from_u32(2224);
+
+// Not through pgrx's guard, which would raise errors again without their context.
+unsafe extern "C-unwind" {
+    pub fn nextval_internal(sequence: Oid, checks_privileges: bool) -> i64;
+}
 
 /// The beginning of `FormData_pg_sequence`.
 #[repr(C)]
@@ -13,12 +21,106 @@ pub struct Definition {
     pub increment: i64,
     pub max: i64,
     pub min: i64,
+    cache: i64,
+    is_cycle: bool,
 }
 
 /// `None` unless it is a sequence.
 pub fn definition(sequence: Oid) -> Option<Definition> {
     // SAFETY: the key of this cache is an OID, and its rows begin like this.
     Some(unsafe { *CacheEntry::find(pg_sys::SysCacheIdentifier::SEQRELID, sequence)?.form() })
+}
+
+/// The expression for a value of a type that is passed by value.
+pub fn constant(type_oid: Oid, value: Datum) -> *mut pg_sys::Expr {
+    // SAFETY: a catalog lookup, and a new node.
+    unsafe {
+        let length = pg_sys::get_typlen(type_oid).into();
+        pg_sys::makeConst(type_oid, -1, Oid::INVALID, length, value, false, true).cast()
+    }
+}
+
+/// The state of a sequence. One process at a time has it, while others may draw values.
+pub struct Counter {
+    sequence: OpenRelation,
+    pub limits: Definition,
+}
+
+impl Counter {
+    pub fn lock(oid: Oid) -> Counter {
+        let sequence = OpenRelation::any(oid, pg_sys::RowExclusiveLock).keep_lock();
+        let limits = definition(oid).unwrap_or_else(|| pgrx::error!("{oid:?} is no sequence"));
+        // SAFETY: PostgreSQL itself locks no row of this catalog as an object.
+        unsafe { pg_sys::LockDatabaseObject(CATALOG, oid, 0, pg_sys::ExclusiveLock.cast_signed()) };
+        Counter { sequence, limits }
+    }
+
+    pub fn name(&self) -> String {
+        self.sequence.name().to_string_lossy().into_owned()
+    }
+
+    /// The next value that it would give. At its end that lies beyond the limits.
+    pub fn next(&self) -> i128 {
+        let mut scan = Scan::all(&self.sequence);
+        let row = scan.next_row();
+        let column = |number| {
+            row.and_then(|it| it.datum(number))
+                .map_or(0, |it| it.value() as i64)
+        };
+        let Definition {
+            increment,
+            min,
+            max,
+            is_cycle,
+            ..
+        } = self.limits;
+        let next = i128::from(column(1)) + if column(3) == 0 { 0 } else { increment.into() };
+        match next {
+            _ if is_cycle && next > max.into() => min.into(),
+            _ if is_cycle && next < min.into() => max.into(),
+            _ => next,
+        }
+    }
+
+    /// A value beyond the limits ends the sequence.
+    pub fn set_next(&self, next: i128) {
+        let within = self.within_limits(next);
+        self.set(within, i128::from(within) != next);
+    }
+
+    /// Counts all values up to this one as given.
+    pub fn advance_beyond(&self, given: i64) {
+        if (i128::from(given) - self.next()) * i128::from(self.limits.increment.signum()) >= 0 {
+            self.set(self.within_limits(given.into()), true);
+        }
+    }
+
+    fn within_limits(&self, value: i128) -> i64 {
+        value.clamp(self.limits.min.into(), self.limits.max.into()) as i64
+    }
+
+    /// The current role may only have the privilege to draw values. After an error the rollback restores it.
+    fn set(&self, value: i64, is_called: bool) {
+        let (mut role, mut context) = (Oid::INVALID, 0);
+        let arguments = [self.sequence.oid().into(), value.into(), is_called.into()].map(Some);
+        // SAFETY: these are the arguments of setval().
+        unsafe {
+            pg_sys::GetUserIdAndSecContext(&raw mut role, &raw mut context);
+            pg_sys::SetUserIdAndSecContext(pg_sys::BOOTSTRAP_SUPERUSERID.into(), context);
+            pgrx::direct_function_call_as_datum(pg_sys::setval3_oid, &arguments);
+            pg_sys::SetUserIdAndSecContext(role, context);
+        }
+    }
+}
+
+impl Drop for Counter {
+    fn drop(&mut self) {
+        if !std::thread::panicking() {
+            let lock = pg_sys::ExclusiveLock.cast_signed();
+            // SAFETY: this process has the lock.
+            unsafe { pg_sys::UnlockDatabaseObject(CATALOG, self.sequence.oid(), 0, lock) };
+        }
+    }
 }
 
 /// The sequence whose next value is a column's default. Before PostgreSQL 17 a partition lacks the identity of its root.

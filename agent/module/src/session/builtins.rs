@@ -1,5 +1,5 @@
 //! Wraps built-in functions whose effects don't reach logical decoding: `setval()`, `pg_notify()` and those of large objects.
-//! Also those that take advisory locks, generate UUIDs, emit a logical message and list a publication's tables.
+//! Also those that take advisory locks, generate keys, emit a logical message and list a publication's tables.
 //!
 //! No hook sees their arguments, and libpq calls some without a query. So this changes their entries in the function manager's table.
 
@@ -39,6 +39,7 @@ const WRAPPERS: &[(u32, Function)] = &[
     (955, large_objects::lo_write),
     (957, large_objects::lo_creat),
     (1004, large_objects::lo_truncate),
+    (1574, crate::locks::sequences::nextval),
     (1576, setval::setval),
     (1765, setval::setval),
     (2880, advisory_lock::<false, true, true>),

@@ -2,6 +2,7 @@
 
 pub(super) mod access;
 mod analyze_queue;
+pub(super) mod blocks;
 pub(super) mod changes;
 pub(super) mod failed_statement;
 pub(super) mod indexes;

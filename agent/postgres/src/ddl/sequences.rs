@@ -1,6 +1,6 @@
 //! Sequences that feed primary keys: two nodes must never give out the same value.
 //!
-//! Each node has a range of the values; `functions/sequences/` divides them. Changes nothing unasked.
+//! Each node has blocks or a range of the values; `functions/sequences/` divides them. Changes nothing unasked.
 
 use super::Ddl;
 use crate::client::error::SqlError;
@@ -20,8 +20,10 @@ pub(crate) struct KeySequence {
     table: String,
     sequence: String,
     column: String,
-    /// Has each node a range of its values, or its own steps?
+    /// Has each node blocks or a range of its values, or its own steps?
     ranged: bool,
+    /// False if it is shared, and counts down or cycles.
+    ends: bool,
     first: i64,
     last: i64,
     narrow: bool,
@@ -32,7 +34,7 @@ impl KeySequence {
     /// The sequence's problem: two nodes would give the same value, or few are left.
     pub(crate) fn problem(&self) -> Option<SequenceFacts> {
         let left = self.last.saturating_sub(self.given);
-        let few = left < self.last.saturating_sub(self.first) / FEW;
+        let few = self.ends && left < self.last.saturating_sub(self.first) / FEW;
         (!self.ranged || few).then(|| SequenceFacts {
             name: self.sequence.clone(),
             column: self.column.clone(),
@@ -84,6 +86,7 @@ async fn read_key_sequences(
             first: column(sql.name, row, "seqmin")?,
             last: column(sql.name, row, "seqmax")?,
             narrow: column(sql.name, row, "narrow")?,
+            ends: true,
             given: 0,
         });
     }
@@ -94,6 +97,12 @@ async fn read_key_sequences(
     }
     if migrated {
         mark_stepped(session, &mut found, &states).await?;
+        let shared = super::blocks::list_shared(session).await?;
+        for feeding in &mut found {
+            if let Some(ends) = shared.get(&feeding.sequence_oid) {
+                (feeding.ranged, feeding.ends) = (true, *ends);
+            }
+        }
     }
     Ok(found)
 }

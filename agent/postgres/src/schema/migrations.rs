@@ -70,6 +70,7 @@ pub(super) const MIGRATIONS: &[Migration] = migrations![
     "0044_key_hashes",
     "0045_site_homes",
     "0046_upgraded_members",
+    "0047_sequence_blocks",
 ];
 
 #[cfg(test)]

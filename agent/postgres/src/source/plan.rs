@@ -146,5 +146,14 @@ async fn read_catalogs(wire: &mut Wire, plan: &mut CopyPlan) -> Result<(), Sourc
         .lines()
         .map(str::to_owned)
         .collect();
-    Ok(wire.read_rows().await.map(drop)?)
+    wire.read_rows().await?;
+    // During a rolling upgrade the source may lack these tables.
+    wire.send_query(include_str!("sql/source_has_blocks.sql"))
+        .await?;
+    if read_texts(wire).await? == ["t"] {
+        wire.send_query(include_str!("sql/source_shared_sequences.sql"))
+            .await?;
+        plan.sequences.extend(read_texts(wire).await?);
+    }
+    Ok(())
 }

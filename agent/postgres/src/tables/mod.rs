@@ -129,7 +129,13 @@ async fn unreplicated(
     let sql = sql!("unreplicated");
     let mut found = Vec::new();
     let has_module = module::is_loaded(session).await?;
-    let mut rows = session.rows(&sql, &[excluded, &has_module]).await?;
+    let mut shared = Vec::new();
+    if migrated {
+        shared.extend(crate::ddl::blocks::list_shared(session).await?.into_keys());
+    }
+    let mut rows = session
+        .rows(&sql, &[excluded, &has_module, &shared])
+        .await?;
     if migrated {
         rows.extend(session.rows(&sql!("unsent_large_objects"), &[]).await?);
     }

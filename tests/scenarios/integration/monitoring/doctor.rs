@@ -168,25 +168,9 @@ fn doctor_says_what_a_mesh_needs_of_any_database_and_changes_nothing() -> Result
         let url = format!("postgresql://app@{}/shop", plain.address());
         let found = checkup(plain, &[&url])?;
         ensure!(next_xid()? == before, "it has written");
-        let expected = [
-            "settings",
-            "keys",
-            "sequences",
-            "constraints",
-            "long_transactions",
-        ];
+        let expected = ["settings", "keys", "constraints", "long_transactions"];
         ensure!(failing(&found) == expected, "{found:#?}");
         line(&found, "settings", "track_commit_timestamp, wal_level")?;
-        line(
-            &found,
-            "sequences",
-            "own values of public.person_id_seq, public.wide_id_seq",
-        )?;
-        ensure!(
-            line(&found, "sequences", "few values")?
-                .text
-                .ends_with("of public.person_id_seq")
-        );
         line(&found, "constraints", "public.person")?;
         line(&found, "long_transactions", "can't see")?;
         ensure!(

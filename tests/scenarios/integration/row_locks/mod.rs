@@ -3,6 +3,7 @@
 mod absences;
 mod constraints;
 mod judge;
+mod sequences;
 mod statements;
 mod tables;
 

@@ -7,6 +7,7 @@ use crate::{ASSEMBLY_MAX, RECOVERY_MAX, seconds};
 use anyhow::{Context, Result, ensure};
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::node::Node;
+use pgaa_harness::row_locks::with_row_locks;
 use pgaa_harness::scenario::play;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
@@ -47,6 +48,15 @@ struct Trial<'a> {
 
 #[test]
 fn no_value_is_given_twice_whatever_happens() -> Result<()> {
+    play_events()
+}
+
+#[test]
+fn no_value_of_a_block_is_given_twice_whatever_happens() -> Result<()> {
+    with_row_locks(play_events)
+}
+
+fn play_events() -> Result<()> {
     use Event::{ChangeMode, Crash, Limits, Load, Replace, Restart, Resynchronise, Retype};
     seeds(0..1)?.try_for_each(|seed| {
         play(3, |cluster| {
@@ -178,9 +188,10 @@ impl<'a> Trial<'a> {
     fn load(&mut self, reset: &str) -> Result<()> {
         for table in TABLES {
             let lasts = self.last.iter().filter(|(of, _)| *of == table);
-            let keys: Vec<i64> = lasts
+            let keys: BTreeSet<i64> = lasts
                 .flat_map(|(_, last)| [last + 1, last + 2, last + 100])
                 .collect();
+            let keys = Vec::from_iter(keys);
             self.used.extend(keys.iter().map(|key| (table, *key)));
             let highest = keys.iter().max().context("no keys")?;
             let reset = reset.replace("MAX", &highest.to_string());

@@ -1,6 +1,7 @@
 //! The lock worker: one process that runs the protocol for all sessions. Whoever needs it starts it.
 
 mod holders;
+mod ledger;
 mod links;
 mod members;
 mod server;
@@ -13,7 +14,7 @@ use crate::pg::sockets::Waiter;
 use crate::pg::{self, background_worker, processes, wal};
 use links::Event;
 use members::Members;
-use pgaa_locks::{Locks, Millis, PeerState, Request, Session};
+use pgaa_locks::{Blocks, Locks, Message, Millis, PeerState, Request, Server, Session};
 use pgrx::{PgSqlErrorCode, ereport, pg_guard, pg_sys};
 use server::LocalServer;
 use std::ffi::c_int;
@@ -83,6 +84,11 @@ pub extern "C-unwind" fn pgaa_locks_main(database: pg_sys::Datum) {
     pg::before_exit(on_exit);
     pg::reloads::watch_reloads();
     background_worker::initialise((database.value() as u32).into());
+    pg::set_parameter(
+        c"synchronous_commit",
+        c"off",
+        pg_sys::GucAction::GUC_ACTION_SET,
+    );
     if let Err(error) = Worker::start().map(Worker::run) {
         pgrx::warning!("pgaa's lock worker can't listen: {error}");
     }
@@ -103,6 +109,7 @@ extern "C-unwind" fn on_exit(_code: c_int, _argument: pg_sys::Datum) {
 
 struct Worker {
     locks: Locks<LocalServer>,
+    blocks: Blocks<ledger::Asker>,
     members: Members,
     traffic: Traffic,
     /// The session that has last made a request from each slot.
@@ -132,6 +139,7 @@ impl Worker {
         );
         let mut worker = Worker {
             locks,
+            blocks: Blocks::default(),
             members,
             traffic: Traffic::default(),
             sessions: vec![0; slots().len()],
@@ -169,7 +177,11 @@ impl Worker {
         }
         for (peer, event) in self.locks.server.links.poll(now) {
             match event {
-                Event::Connected => self.locks.connected(peer),
+                Event::Connected => {
+                    self.locks.connected(peer);
+                    self.blocks.connected(peer);
+                }
+                Event::Message(Message::Blocks(message)) => self.blocks.receive(peer, message),
                 Event::Message(message) => self.locks.receive(peer, message),
                 Event::Disconnected => self.locks.disconnected(peer),
             }
@@ -179,6 +191,7 @@ impl Worker {
             self.locks.note_conflict(table);
         }
         let pause = self.locks.advance();
+        let is_served = self.serve_sequences(now);
         self.locks.server.links.flush();
         for (session, is_deadlock) in self.locks.server.answered.drain(..) {
             self.traffic.note_reply(session, is_deadlock, now);
@@ -187,11 +200,26 @@ impl Worker {
         report::answer(&mut self.locks, &self.traffic);
         let table_locks = &self.locks.server.table_locks;
         table_locks.pass_replication();
-        if table_locks.is_empty() {
+        if table_locks.is_empty() && is_served {
             pause
         } else {
             pause.min(PASS_MS)
         }
+    }
+
+    /// Returns false if that must be retried.
+    fn serve_sequences(&mut self, now: Millis) -> bool {
+        let peers = self.locks.answering_peers();
+        if !self.blocks.has_work(&peers) {
+            return true;
+        }
+        let Some(outbox) = ledger::advance(&mut self.blocks, (self.members.me, &peers), now) else {
+            return false;
+        };
+        for (peer, message) in outbox {
+            self.locks.server.send(peer, &Message::Blocks(message));
+        }
+        true
     }
 
     fn read_mail(&mut self, now: Millis) {
@@ -199,13 +227,17 @@ impl Worker {
             if !slot.has_mail.load(SeqCst) || !slot.has_mail.swap(false, SeqCst) {
                 continue;
             }
-            let (release, is_prepared, request) = slot.mailbox.with(|it| {
+            let (release, is_prepared, request, need) = slot.mailbox.with(|it| {
                 (
                     it.release.take(),
                     std::mem::take(&mut it.is_prepared),
                     it.request.take(),
+                    it.need.take(),
                 )
             });
+            if let Some((number, need)) = need {
+                self.blocks.ask((index, number), need);
+            }
             let session = self.sessions[index];
             if is_prepared && self.locks.has_grants(session) {
                 self.locks.reserve_held_rows();

@@ -4,17 +4,10 @@ WITH relations AS (
     SELECT c.oid, c.relkind, c.relpersistence, pg_catalog.format('%I.%I', n.nspname, c.relname) AS name
       FROM pg_catalog.pg_class AS c
       JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace
-     WHERE c.relkind IN ('r', 'S') AND c.relpersistence <> 't'
+     WHERE c.relkind = 'r' AND c.relpersistence <> 't'
        AND n.nspname !~ '^pg_' AND n.nspname NOT IN ('information_schema', 'pglogical', 'pgaa')
        AND NOT EXISTS (SELECT FROM pg_catalog.pg_depend AS e
                         WHERE e.classid = 'pg_catalog.pg_class'::regclass AND e.objid = c.oid AND e.deptype = 'e')
-), fed (sequence, relation, number) AS (
-    SELECT d.objid, d.refobjid, d.refobjsubid FROM pg_catalog.pg_depend AS d
-     WHERE d.classid = 'pg_catalog.pg_class'::regclass AND d.deptype = 'i' AND d.refobjsubid > 0
-     UNION
-    SELECT d.refobjid, f.adrelid, f.adnum FROM pg_catalog.pg_attrdef AS f
-      JOIN pg_catalog.pg_depend AS d ON d.classid = 'pg_catalog.pg_attrdef'::regclass AND d.objid = f.oid
-     WHERE d.refclassid = 'pg_catalog.pg_class'::regclass
 ), found (kind, name) AS (
     -- The rule of pgaa.key_index(), which this database may lack.
     SELECT 'keyless', r.name FROM relations AS r
@@ -34,12 +27,6 @@ WITH relations AS (
              WHERE x.indrelid = r.oid AND (x.indisunique OR x.indisexclusion)) > 1
      UNION
     SELECT 'unlogged', r.name FROM relations AS r WHERE r.relkind = 'r' AND r.relpersistence = 'u'
-     UNION
-    SELECT k.kind, r.name FROM relations AS r
-      JOIN fed AS f ON f.sequence = r.oid AND r.relkind = 'S'
-      JOIN pg_catalog.pg_attribute AS a ON a.attrelid = f.relation AND a.attnum = f.number
-      JOIN (VALUES ('sequences', true), ('narrow_sequences', false)) AS k(kind, is_any)
-        ON k.is_any OR a.atttypid IN ('int2'::regtype, 'int4'::regtype)
      UNION
     SELECT 'extensions', e.extname::text FROM pg_catalog.pg_extension AS e WHERE e.extname NOT IN ('plpgsql', 'pglogical')
      UNION

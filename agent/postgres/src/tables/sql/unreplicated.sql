@@ -1,7 +1,8 @@
 -- What the database holds and pglogical doesn't replicate, by kind: how many there are, and the
 -- names of the first 20. $1 has the schemas that the operator has excluded. Left out: temporary
 -- objects, our and pglogical's own schemas, and sequences that are an extension's or have a range of
--- values for each node: nobody misses anything there. $2: has the server loaded the module? Reads only.
+-- values for each node: nobody misses anything there. $2: has the server loaded the module? $3 has the shared
+-- sequences. Reads only.
 SELECT found.kind, pg_catalog.count(*) AS count,
        (pg_catalog.array_agg(found.name ORDER BY found.name))[1:20] AS names
   FROM (SELECT CASE
@@ -26,6 +27,7 @@ SELECT found.kind, pg_catalog.count(*) AS count,
           LEFT JOIN pg_catalog.pg_extension AS x ON x.oid = e.refobjid
          WHERE c.relkind IN ('r', 'f', 'm', 'S')
            AND c.relpersistence <> 't'
+           AND c.oid <> ALL ($3::oid[])
            AND (c.relkind <> 'S' OR pg_catalog.current_setting('pgaa.home_only', true) IS DISTINCT FROM 'on')
            AND n.nspname !~ '^pg_'
            AND n.nspname NOT IN ('information_schema', 'pglogical', 'pgaa')

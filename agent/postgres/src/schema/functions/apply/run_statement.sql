@@ -49,6 +49,7 @@ BEGIN
     IF facts ?| '{to_integer, to_bigint}' THEN
         PERFORM pgaa.lift_limits(facts, false);
     END IF;
+    PERFORM pgaa.remember('blocks', coalesce(pgaa.sent_value(change.settings, 'blocks'), 'false'));
     PERFORM pgaa.adopt_settings(change.author,
                                 change.settings || pgaa.resource_settings(change.settings, pgaa.fact_values(facts, 'shortages')));
     -- Its author had them checked, perhaps against his temporary tables.

@@ -39,7 +39,8 @@ BEGIN
     INSERT INTO pgaa.schema_change
            (node, number, term, after, known, ordinal, author, rights, tag, statement, settings, rewritten, seen)
     SELECT c.node, own_number, c.term, c.after, c.known, c.ordinal,
-           author, pgaa.rights_of(author, 'USAGE'), tag, statement, settings, coalesce(rewritten, '{}'),
+           author, pgaa.rights_of(author, 'USAGE'), tag, statement,
+           CASE WHEN pgaa.change_takes_blocks() THEN settings || 'pgaa.blocks=true'::text ELSE settings END, coalesce(rewritten, '{}'),
            (SELECT coalesce(pg_catalog.jsonb_object_agg(h.node, h.sent_at), '{}') FROM pgaa.heartbeat AS h)
            || CASE WHEN steps IS NULL THEN '{}' ELSE pg_catalog.jsonb_build_object('steps', steps) END
       FROM pgaa.schema_commit AS c;

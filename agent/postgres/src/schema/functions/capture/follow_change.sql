@@ -27,7 +27,7 @@ BEGIN
     PERFORM pgaa.guard_deferrable(relations);
     FOR sequence IN
         -- An existing one has no range yet, or lost it to lift_limits(). ALTER SEQUENCE writes its other rows anew.
-        SELECT s.seqrelid,
+        SELECT s.seqrelid, s AS own, made.now AS is_new,
                CASE WHEN made.now THEN author ELSE coalesce(r.base, author) END AS base
           FROM pg_catalog.pg_sequence AS s
           JOIN pg_catalog.pg_attribute AS a ON a.attrelid = s.seqrelid AND a.attnum = 1
@@ -40,7 +40,7 @@ BEGIN
     LOOP
         IF pgaa.is_stepped(sequence.seqrelid) THEN
             PERFORM pgaa.align_sequence(sequence.seqrelid);
-        ELSE
+        ELSIF NOT pgaa.follow_shared(sequence.own, sequence.is_new) THEN
             PERFORM pgaa.range_sequence(sequence.seqrelid, sequence.base, true);
         END IF;
     END LOOP;

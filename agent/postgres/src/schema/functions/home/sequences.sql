@@ -20,12 +20,27 @@ BEGIN
 END
 $function$;
 
--- Gives sequences that had a range for each node all values of their type again. Returns how many they were.
+-- Gives a sequence that had a range for each node all values of its type again.
+CREATE OR REPLACE FUNCTION pgaa.lift_range(own pg_catalog.pg_sequence) RETURNS void LANGUAGE plpgsql AS $function$
+DECLARE
+    highest int8;
+BEGIN
+    PERFORM pgaa.leave_limits(own);
+    EXECUTE pg_catalog.format('ALTER SEQUENCE %s NO MINVALUE NO MAXVALUE START WITH %s RESTART WITH %2$s', own.seqrelid::regclass,
+        coalesce((SELECT r.start FROM pgaa.sequence_range AS r WHERE r.sequence = own.seqrelid), 1));
+    DELETE FROM pgaa.sequence_range AS r WHERE r.sequence = own.seqrelid;
+    own := (SELECT s FROM pg_catalog.pg_sequence AS s WHERE s.seqrelid = own.seqrelid);
+    highest := pgaa.highest_used(own.seqrelid, 1, own.seqmax);
+    PERFORM pg_catalog.setval(own.seqrelid, highest) WHERE highest IS NOT NULL;
+    PERFORM pgaa.note_position(pgaa.own_position(own, pgaa.own_number(), false));
+END
+$function$;
+
+-- Makes sequences with blocks or ranges ordinary ones again. Returns how many they were.
 CREATE OR REPLACE FUNCTION pgaa.lift_some_ranges(count_max int4) RETURNS int4 LANGUAGE plpgsql AS $function$
 DECLARE
     own pg_catalog.pg_sequence;
-    highest int8;
-    lifted int4 := 0;
+    lifted int4 := pgaa.unshare_sequences(count_max);
 BEGIN
     FOR own IN
         SELECT s.* FROM pgaa.user_sequences() AS s LEFT JOIN pgaa.sequence_range AS r ON r.sequence = s.seqrelid
@@ -33,14 +48,7 @@ BEGIN
     LOOP
         EXIT WHEN lifted = count_max;
         lifted := lifted + 1;
-        PERFORM pgaa.leave_limits(own);
-        EXECUTE pg_catalog.format('ALTER SEQUENCE %s NO MINVALUE NO MAXVALUE START WITH %s RESTART WITH %2$s', own.seqrelid::regclass,
-            coalesce((SELECT r.start FROM pgaa.sequence_range AS r WHERE r.sequence = own.seqrelid), 1));
-        DELETE FROM pgaa.sequence_range AS r WHERE r.sequence = own.seqrelid;
-        own := (SELECT s FROM pg_catalog.pg_sequence AS s WHERE s.seqrelid = own.seqrelid);
-        highest := pgaa.highest_used(own.seqrelid, 1, own.seqmax);
-        PERFORM pg_catalog.setval(own.seqrelid, highest) WHERE highest IS NOT NULL;
-        PERFORM pgaa.note_position(pgaa.own_position(own, pgaa.own_number(), false));
+        PERFORM pgaa.lift_range(own);
     END LOOP;
     RETURN lifted;
 END

@@ -155,11 +155,13 @@ SELECT h.sequence, (pg_catalog.array_agg(h.node ORDER BY h.node))[2:]
 HAVING pg_catalog.count(*) > 1
 $function$;
 
--- The sequences that could have ranges, and have none: they are older than the mesh, or it has had one writer.
+-- The sequences that could have blocks or ranges, and have neither: they are older than the mesh, or it has had one writer.
 CREATE OR REPLACE FUNCTION pgaa.undivided_sequences() RETURNS SETOF oid LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
 SELECT s.seqrelid FROM pgaa.user_sequences() AS s
- WHERE s.seqmin = 1 AND s.seqincrement BETWEEN 1 AND 127 AND NOT s.seqcycle AND NOT pgaa.shares_sequences()
-   AND CASE WHEN NOT pgaa.is_range(s.seqmin, s.seqmax) THEN s.seqmax >= pgaa.width_of(s.seqrelid) * 127 - 1 END
+ WHERE NOT pgaa.shares_sequences() AND NOT EXISTS (SELECT FROM pgaa.shared_sequence AS h WHERE h.sequence = s.seqrelid::int8)
+   AND CASE WHEN (SELECT pgaa.takes_blocks()) THEN pgaa.is_shareable(s)
+            WHEN s.seqmin = 1 AND s.seqincrement BETWEEN 1 AND 127 AND NOT s.seqcycle AND NOT pgaa.is_range(s.seqmin, s.seqmax)
+            THEN s.seqmax >= pgaa.width_of(s.seqrelid) * 127 - 1 END
    AND NOT EXISTS (SELECT FROM pg_catalog.pg_depend AS d JOIN pg_catalog.pg_extension AS e ON e.oid = d.refobjid
                     WHERE d.classid = 'pg_catalog.pg_class'::regclass AND d.objid = s.seqrelid AND d.deptype = 'e'
                       AND (e.extconfig && pgaa.configuration_tables()) IS NOT TRUE)
@@ -174,6 +176,7 @@ DECLARE
     running text := (SELECT pg_catalog.concat('since ', pg_catalog.max(r.backend_start)) FROM pg_catalog.pg_stat_replication AS r);
 BEGIN
     DELETE FROM pgaa.sequence_position AS p WHERE NOT EXISTS (SELECT FROM pg_catalog.pg_sequence AS s WHERE s.seqrelid = p.sequence);
+    PERFORM pgaa.forget_dropped_sequences();
     IF running <> senders THEN
         -- The founder of a restored mesh has ranges without their rows. Joining nodes derive the same base.
         INSERT INTO pgaa.sequence_range (sequence, base, start)

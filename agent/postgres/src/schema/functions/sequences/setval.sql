@@ -29,6 +29,8 @@ DECLARE
     highest int8;
 BEGIN
     IF own IS NULL THEN
+        PERFORM pgaa.advance_counter(s.seqrelid, greatest(given, pgaa.highest_loaded(s))) FROM pg_catalog.pg_sequence AS s
+          WHERE s.seqrelid = sequence AND pgaa.is_shared(sequence);
         RETURN;
     END IF;
     highest := greatest(pgaa.highest_value(sequence, own.seqmin, own.seqmax),
@@ -100,7 +102,12 @@ CREATE OR REPLACE FUNCTION pgaa.share_value(sequence regclass, value int8, is_ca
 DECLARE
     own pg_catalog.pg_sequence := pgaa.ranged_sequence(sequence);
 BEGIN
-    IF own IS NULL OR value < 1 OR (SELECT u.last_value < 0 FROM pgaa.schema_lease_until AS u) THEN
+    IF (SELECT u.last_value < 0 FROM pgaa.schema_lease_until AS u) THEN
+        RETURN false;
+    ELSIF own IS NULL OR value < 1 THEN
+        PERFORM pgaa.send_value(h.sequence::oid, greatest(least(value::numeric - CASE WHEN is_called THEN 0 ELSE h.step END, 9223372036854775807),
+                                                   -9223372036854775807)::int8)
+           FROM pgaa.shared_sequence AS h WHERE h.sequence = share_value.sequence::oid::int8;
         RETURN false;
     END IF;
     -- pg_restore --data-only finds the keys in place. Reading the sequence must leave no lock: see hides_loaded_keys().

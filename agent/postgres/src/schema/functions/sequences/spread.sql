@@ -1,4 +1,4 @@
--- Gives each node a range of the values of an existing sequence. The node that this is called on keeps the range
+-- Shares an existing sequence, or gives each node a range of its values. The node that this is called on keeps the range
 -- in which the values are now. The agent calls it.
 CREATE OR REPLACE FUNCTION pgaa.spread_sequence(name text) RETURNS void
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
@@ -14,6 +14,11 @@ BEGIN
         RETURN;
     END IF;
     PERFORM pgaa.need_schema_lease();
+    IF pgaa.is_shared(sequence)
+       OR pgaa.takes_blocks() AND (SELECT pgaa.is_shareable(s) FROM pg_catalog.pg_sequence AS s WHERE s.seqrelid = sequence) THEN
+        PERFORM pgaa.share_sequence(sequence, false);
+        RETURN;
+    END IF;
     base := (SELECT l.ordinal FROM pgaa.local AS l);
     highest := greatest(1, pgaa.highest_used(sequence, 1, width * 128 - 1),
                         (SELECT g.given FROM pgaa.given_value(sequence) AS g(given) WHERE g.given < width * 128));
@@ -41,6 +46,7 @@ CREATE OR REPLACE FUNCTION pgaa.take_own_positions() RETURNS void
     LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
 SELECT pgaa.note_positions(l.former_positions) FROM pgaa.local AS l;
 UPDATE pgaa.local SET former_positions = '[]';
+SELECT pgaa.note_lanes('{}', pgaa.ceded_indexes(ARRAY(SELECT pgaa.member_numbers())));
 SELECT pgaa.align_sequence(t.sequence) FROM pgaa.stepped_sequence AS t WHERE pgaa.is_stepped(t.sequence)
 $function$;
 

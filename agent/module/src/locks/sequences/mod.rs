@@ -1,0 +1,161 @@
+//! Makes `nextval()` return only values of this node's blocks: see `docs/design/sequences.md`.
+//!
+//! PostgreSQL's own counter draws each value. If that is another node's, the session moves the counter to the next one of its own.
+
+pub mod dumps;
+pub mod identity;
+pub mod numbering;
+
+use super::shared::{Moves, own_slot, shared, wake_worker};
+use super::worker;
+use crate::pg::sequence::{self, Counter};
+use crate::pg::{self, Call};
+use numbering::Numbering;
+use pgaa_locks::{Block, Need, SequenceId};
+use pgrx::pg_sys::{self, Datum, Oid};
+use pgrx::{PgSqlErrorCode, ereport, pg_guard};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering::SeqCst;
+
+/// How often a waiting session checks that the worker still runs.
+const CHECK_MS: u64 = 100;
+
+thread_local! {
+    /// The values that this session may return, each with the count of its sequence's changes at which that holds.
+    static KNOWN: RefCell<BTreeMap<SequenceId, (Block, u64)>> = const { RefCell::new(BTreeMap::new()) };
+}
+
+pub fn install() {
+    identity::install();
+    numbering::install();
+}
+
+/// `nextval(sequence)`
+pub unsafe extern "C-unwind" fn nextval(call: Call) -> Datum {
+    let sequence = Oid::from(call.value(0).value() as u32);
+    loop {
+        let moves = moves_of(sequence).ended.load(SeqCst);
+        // SAFETY: this frame owns nothing, so an error may jump over it.
+        let value = unsafe { sequence::nextval_internal(sequence, !identity::is_marked(call)) };
+        if keep_or_move(sequence, value, moves) {
+            return value.into();
+        }
+    }
+}
+
+/// May the session return this value? If not, it must draw another. So many `moves` had ended before it was drawn, and any other
+/// may have put the counter before it again.
+#[pg_guard]
+extern "C-unwind" fn keep_or_move(sequence: Oid, value: i64, moves: u64) -> bool {
+    let Some(numbering) = Numbering::of(sequence) else {
+        return true;
+    };
+    let is_unmoved = || moves_of(sequence).begun.load(SeqCst) == moves;
+    let is_in = |values: Block| numbering.contains(&values, value);
+    if (numbering.is_earlier_own(value) || known_values(&numbering).is_some_and(is_in))
+        && is_unmoved()
+    {
+        return true;
+    }
+    let counter = Counter::lock(sequence);
+    if !is_unmoved() {
+        return false;
+    }
+    if is_in(values_from(&numbering, &counter, value.into())) {
+        return true;
+    }
+    let before = counter.next();
+    let values = values_from(&numbering, &counter, numbering.round_up(before));
+    let _moving = Moving::begin(sequence);
+    let next = counter.next();
+    let target = numbering.next_in(&values, next);
+    if let Some(index) = target.or((next == before).then_some(values.first)) {
+        counter.set_next(numbering.value_at(index));
+    }
+    false
+}
+
+/// `pgaa.advance_counter(sequence, given)`
+#[pg_guard]
+pub extern "C-unwind" fn advance_counter(call: Call) -> Datum {
+    pg::require_superuser();
+    let sequence = Oid::from(call.value(0).value() as u32);
+    let counter = Counter::lock(sequence);
+    let _moving = Moving::begin(sequence);
+    counter.advance_beyond(call.value(1).value() as i64);
+    Datum::null()
+}
+
+/// Does no other node take this value for its own? It may say no for an old block.
+pub fn is_own(numbering: &Numbering, value: i64) -> bool {
+    let is_known = known_values(numbering).is_some_and(|it| numbering.contains(&it, value));
+    !numbering.is_cycle()
+        && (is_known || numbering.is_earlier_own(value) || numbering.is_recent_own(value))
+}
+
+fn moves_of(sequence: Oid) -> &'static Moves {
+    shared().counter_moves.at(sequence.to_u32().into())
+}
+
+/// While it exists, sessions discard the values that they draw.
+struct Moving(&'static Moves);
+
+impl Moving {
+    fn begin(sequence: Oid) -> Moving {
+        let moves = moves_of(sequence);
+        moves.begun.fetch_add(1, SeqCst);
+        Moving(moves)
+    }
+}
+
+impl Drop for Moving {
+    fn drop(&mut self) {
+        self.0.ended.fetch_add(1, SeqCst);
+    }
+}
+
+fn changes_of(numbering: &Numbering) -> u64 {
+    let state = shared().sequences.at(numbering.id as u64);
+    state.changes.load(SeqCst)
+}
+
+fn known_values(numbering: &Numbering) -> Option<Block> {
+    let (values, changes) = KNOWN.with_borrow(|it| it.get(&numbering.id).copied())?;
+    (changes == changes_of(numbering)).then_some(values)
+}
+
+/// This node's values from that one on.
+fn values_from(numbering: &Numbering, counter: &Counter, value: i128) -> Block {
+    let known = known_values(numbering).filter(|it| numbering.next_in(it, value).is_some());
+    known.unwrap_or_else(|| {
+        let Some(answer) = ask_worker(numbering.need(value, &counter.limits)) else {
+            ereport!(
+                ERROR,
+                PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
+                format!("this node has no values of the sequence \"{}\"", counter.name()),
+                "It was cut off before the other nodes had given it its share. pgaa-agent status shows the links."
+            );
+        };
+        KNOWN.with_borrow_mut(|it| it.insert(numbering.id, answer));
+        answer.0
+    })
+}
+
+fn ask_worker(need: Need) -> Option<(Block, u64)> {
+    let (slot, number, mut asked) = (own_slot(), super::transaction::next_number(), None);
+    loop {
+        worker::await_start();
+        let generation = shared().generation.load(SeqCst);
+        if asked.replace(generation) != Some(generation) {
+            slot.mailbox.with(|it| it.need = Some((number, need)));
+            slot.has_mail.store(true, SeqCst);
+            wake_worker();
+        }
+        let answer = slot.mailbox.with(|it| it.values.take());
+        if let Some((_, values)) = answer.filter(|it| it.0 == number) {
+            return values;
+        }
+        pg::await_latch(CHECK_MS, pg_sys::PG_WAIT_EXTENSION);
+    }
+}

@@ -1,0 +1,2 @@
+-- Run on the source of a join: has it the tables of shared sequences? Reads only.
+SELECT pg_catalog.to_regclass('pgaa.shared_sequence') IS NOT NULL
