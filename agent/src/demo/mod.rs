@@ -8,6 +8,7 @@ mod directory;
 mod failure;
 mod interrupt;
 mod launch;
+mod locks;
 mod node;
 mod ports;
 mod processes;
@@ -266,9 +267,9 @@ impl Demo {
         let Demo {
             directory,
             state,
+            owner,
             interrupt,
             progress,
-            ..
         } = self;
         let clients = rows::connect_all(state).await?;
         let goal = DemoGoal {
@@ -301,6 +302,39 @@ impl Demo {
         let attempts = sites::try_writes(state).await?;
         if !attempts.is_empty() {
             print_text(&format!("{attempts}\n"))?;
+        } else if count > 1 {
+            let show_locks = async {
+                let race = locks::Race::prepare(state, directory, owner).await?;
+                progress
+                    .phase(
+                        "updating one row on two nodes",
+                        String::new,
+                        race.with_lock(),
+                        String::clone,
+                    )
+                    .await?;
+                progress
+                    .phase(
+                        "doing that in a partition",
+                        String::new,
+                        race.in_partition(),
+                        String::clone,
+                    )
+                    .await?;
+                progress
+                    .phase(
+                        "restoring the links",
+                        String::new,
+                        race.after_partition(),
+                        String::clone,
+                    )
+                    .await
+            };
+            tokio::select! {
+                shown = show_locks => drop(shown?),
+                () = interrupt.wait() => interrupt.check()?,
+            }
+            print_text("\n")?;
         }
         self.status()?;
         print_text(&self.next_steps())

@@ -144,8 +144,21 @@ impl DemoNodePlan {
             .with_context(|| format!("{} names no server", file.display()))
     }
 
-    /// Creates the roles of the printed psql commands. It uses the Unix socket, because other connections are blocked.
+    /// Creates the roles of the printed psql commands.
     fn create_roles(&self) -> Result<()> {
+        let script = include_str!("sql/create_role.sql");
+        let mut text = format!("\\set password {}\n", self.password.reveal());
+        text.extend(
+            self.roles
+                .iter()
+                .map(|role| format!("\\set role {role}\n{script}")),
+        );
+        let created = self.run_as_superuser("postgres", &text);
+        created.context("the role for psql can't be made")
+    }
+
+    /// Runs a script of psql. It uses the Unix socket, because other connections may be blocked.
+    pub fn run_as_superuser(&self, database: &str, text: &str) -> Result<()> {
         let mut command = self.owner.command(&self.bin_dir.join("psql"));
         pinned::set_environment(&mut command, &[]);
         command.args([
@@ -155,7 +168,7 @@ impl DemoNodePlan {
             "--username=postgres",
         ]);
         command
-            .args(["--dbname=postgres", "--file=-", "--host"])
+            .args(["--dbname", database, "--file=-", "--host"])
             .arg(self.at.sockets());
         command.arg(format!("--port={}", self.port));
         command
@@ -163,24 +176,13 @@ impl DemoNodePlan {
             .stdout(Stdio::piped())
             .stderr(Stdio::piped());
         let mut child = command.spawn().context("psql can't be started")?;
-        let script = include_str!("sql/create_role.sql");
-        let mut text = format!("\\set password {}\n", self.password.reveal());
-        text.extend(
-            self.roles
-                .iter()
-                .map(|role| format!("\\set role {role}\n{script}")),
-        );
         if let Some(mut stdin) = child.stdin.take() {
             // Where psql ends early, what it said counts more than the broken pipe.
             let _ = stdin.write_all(text.as_bytes());
         }
         let output = child.wait_with_output()?;
         let message = String::from_utf8_lossy(&output.stderr);
-        ensure!(
-            output.status.success(),
-            "the role for psql can't be made: {}",
-            message.trim()
-        );
+        ensure!(output.status.success(), "{}", message.trim());
         Ok(())
     }
 

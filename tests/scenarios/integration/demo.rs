@@ -344,6 +344,14 @@ fn without_a_terminal_the_demo_shows_itself_and_goes() -> Result<()> {
         "the page is not named"
     );
     ensure!(shown.contains("every node has all 3"), "rows are not shown");
+    for part in [
+        "waits for n1's lock, and gets 111",
+        "n1 gets 121, n2 gets 112",
+        "all nodes have 112",
+        "demo_account has lost writes",
+    ] {
+        ensure!(shown.contains(part), "no {part:?} in {shown}");
+    }
     let left = caller.files()?;
     ensure!(left == installed, "left behind: {left:?}");
     let running = processes_below(&caller.home)?;
