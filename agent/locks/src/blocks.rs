@@ -142,6 +142,8 @@ pub trait Ledger {
 struct Taking {
     first: Index,
     last: Index,
+    /// Does it follow a request that got nothing?
+    is_retry: bool,
     asked: BTreeSet<Node>,
     /// How far each node had ceded its lanes, and which those are. `None` stands for this node.
     answers: BTreeMap<Option<Node>, (Index, Holding)>,
@@ -154,6 +156,8 @@ struct Pace {
     taken_at: Millis,
     /// The last index that a session has asked for.
     reached: Index,
+    /// Has its last request got nothing?
+    has_missed: bool,
 }
 
 /// One node's part of the protocol. `W` names a waiting session.
@@ -339,6 +343,7 @@ impl<W> Blocks<W> {
         let taking = Taking {
             first: before.saturating_add(1),
             last: account.ceded,
+            is_retry: pace.has_missed,
             asked: BTreeSet::new(),
             answers: BTreeMap::from([(None, (before, ledger.holding()))]),
         };
@@ -364,9 +369,14 @@ impl<W> Blocks<W> {
             }
             let mut account = ledger.load(sequence);
             account.ceded = account.ceded.max(taking.highest());
-            if let Some(block) = taking.result(&peers) {
+            let (block, pace) = (
+                taking.result(&peers),
+                self.paces.entry(sequence).or_default(),
+            );
+            pace.has_missed = block.is_none();
+            if let Some(block) = block {
                 account.add(block);
-                self.paces.entry(sequence).or_default().taken_at = now;
+                pace.taken_at = now;
             } else if last == Index::MAX || taking.lacks_lanes(&peers) {
                 barren.insert(sequence);
             }
@@ -414,6 +424,7 @@ impl Taking {
     }
 
     /// Two nodes that ask for the same values each get their own lanes of them. A node that lags asks again, further ahead.
+    /// If busy peers have passed it again, it takes the lanes that it can get.
     fn result(&self, peers: &BTreeMap<Node, bool>) -> Option<Block> {
         let (highest, last) = (self.highest(), self.last);
         let first = if highest < last {
@@ -427,6 +438,6 @@ impl Taking {
             let ceding = self.answers.values().filter(|it| it.0 < first);
             ceding.fold(0, |lanes, it| lanes | it.1.own)
         };
-        (highest <= last && lanes != 0).then_some(Block { first, last, lanes })
+        ((highest <= last || self.is_retry) && lanes != 0).then_some(Block { first, last, lanes })
     }
 }

@@ -91,6 +91,16 @@ impl Mesh {
         server.applied = self.hand_overs.len();
     }
 
+    /// Gives all nodes equal shares, as the agents do.
+    fn balance_lanes(&mut self) {
+        (0..NODES).for_each(|node| self.apply_hand_overs(node));
+        for (lane, holder) in self.members[0].server.lanes.iter().enumerate() {
+            let ceded = self.members[*holder as usize].server.account.ceded;
+            self.hand_overs.push((lane, lane as Node % NODES, ceded));
+        }
+        (0..NODES).for_each(|node| self.apply_hand_overs(node));
+    }
+
     fn disturb(&mut self, random: &mut StdRng, [node, other]: [Node; 2]) {
         match random.random_range(0..200) {
             0..3 => self.set_link([node, other], false),
@@ -160,6 +170,7 @@ impl Mesh {
         }
         let before: Vec<usize> = self.members.iter().map(|it| it.given).collect();
         (0..NODES * NODES).for_each(|it| self.set_link([it / NODES, it % NODES], true));
+        self.balance_lanes();
         (0..600).try_for_each(|step| self.step(pair(random), 60, 60_000 + step))?;
         match self
             .members
