@@ -41,7 +41,7 @@ jobs:
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - uses: dtolnay/rust-toolchain@master
         with:
-          toolchain: 1.95.0
+          toolchain: 1.100.1
           components: rustfmt, clippy
       - uses: taiki-e/install-action@v2
         with:
@@ -76,6 +76,9 @@ jobs:
         with:
           terraform_wrapper: false
       - uses: hashicorp/setup-packer@main
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 26
       - name: Install what checks user-data
         run: sudo apt-get update && sudo apt-get install --yes cloud-init jq shellcheck
       - run: PGAA_TEST_CACHE=$RUNNER_TEMP .ci/check-packaging

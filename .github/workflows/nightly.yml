@@ -38,7 +38,7 @@ jobs:
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - uses: dtolnay/rust-toolchain@master
         with:
-          toolchain: 1.95.0
+          toolchain: 1.100.1
           components: rustfmt, clippy
       - uses: taiki-e/install-action@v2
         with:

@@ -59,7 +59,7 @@ pub fn age_of(then: Wall, now: Wall) -> String {
 pub fn format_time(at: Wall, zone: &TimeZone) -> String {
     match Timestamp::from_millisecond(at.0) {
         Ok(instant) => instant
-            .to_zoned(zone.clone())
+            .to_zoned_datetime(zone.clone())
             .strftime("%Y-%m-%d %H:%M:%S %Z")
             .to_string(),
         Err(_) => format!("{} ms", at.0),

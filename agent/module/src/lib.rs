@@ -80,7 +80,6 @@ fn install_hooks() {
     hooks::calls::install();
     session::confine::install();
     apply::deferred::install();
-    hooks::planner::install();
     hooks::executor::install();
     session::statement::stack::install();
 

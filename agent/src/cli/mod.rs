@@ -51,7 +51,6 @@ use std::process::ExitCode;
 use tokio::runtime;
 
 /// Runs one command. The caller exits with what this returns.
-#[must_use]
 pub fn main() -> ExitCode {
     pgaa_base::failpoint::shorten_timers_if_asked();
     let parsed = help::grouped_command().try_get_matches();

@@ -510,8 +510,8 @@ impl HomeLeaseHost for Agent {
     async fn renew(&self, home: NodeId, term: u64, length: Duration) -> Option<Renewal> {
         let (connection, voter, key) = (self.connection.get(), self.me().0.as_u128(), self.home);
         let query = move |server: &mut Server, _: &mut Vec<u64>, now| {
-            let current = Some(phase(server.leases[key].phase(now)))
-                .filter(|_| server.leases[key].term() == term);
+            let current =
+                (server.leases[key].term() == term).then(|| phase(server.leases[key].phase(now)));
             let phase = current.unwrap_or(Phase::Closed);
             let before = server
                 .answered

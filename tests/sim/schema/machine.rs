@@ -214,8 +214,8 @@ impl Machine {
         }
         if turn.now >= self.pull {
             self.pull = Mono(turn.now.0 + PULL_MS);
-            for other in 0..turn.shared.count {
-                turn.send(address(other), Message::Pull(self.disk.logs[other].len()));
+            for (other, log) in self.disk.logs.iter().enumerate().take(turn.shared.count) {
+                turn.send(address(other), Message::Pull(log.len()));
             }
         }
         self.arm(turn);

@@ -17,7 +17,7 @@ use pgaa_core::ids::{ClusterId, KeyPrint, NodeId};
 use pgaa_core::time::Wall;
 use rcgen::{KeyPair, PublicKeyData};
 use rustls::client::Resumption;
-use rustls::crypto::{CryptoProvider, ring as ring_provider};
+use rustls::crypto::CryptoProvider;
 use rustls::server::NoServerSessionStorage;
 use rustls::time_provider::TimeProvider;
 use rustls::{ClientConfig, ServerConfig};
@@ -143,7 +143,7 @@ impl Credentials {
         let files = TlsFiles::below(state_dir);
         durable::make_directory(&state_dir.join("tls"), 0o700)?;
         let key = open_key(&files.key)?;
-        let provider = Arc::new(ring_provider::default_provider());
+        let provider = super::crypto_provider();
         let stored = match durable::read(&files.certificate)? {
             Some(text) => CertificateFiles::read(&files, &text, &key)?,
             None => CertificateFiles::self_signed(&files, node, &key)?,

@@ -23,6 +23,18 @@ pub use tokens::{TokenEntry, Tokens, TokensError};
 
 use pgaa_core::ids::KeyPrint;
 use ring::digest;
+use rustls::crypto::CryptoProvider;
+use std::sync::Arc;
+
+/// The algorithms of all TLS connections.
+#[must_use]
+#[expect(
+    deprecated,
+    reason = "ring lacks post-quantum key exchange, but the certificates and the gossip need it anyway"
+)]
+pub fn crypto_provider() -> Arc<CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
+}
 
 /// SHA-256 of a DER-encoded certificate: what both sides of a pairing name a certificate by.
 pub type Fingerprint = [u8; 32];

@@ -455,7 +455,7 @@ fn is_segment_removed(job: &BackupJob) -> bool {
 fn next_of(schedules: &Schedules, kind: BackupKind, after: Wall) -> Option<Wall> {
     let schedule = schedules.of(kind)?;
     let after = Timestamp::from_millisecond(after.0).ok()?;
-    let after = after.to_zoned(TimeZone::system());
+    let after = after.to_zoned_datetime(TimeZone::system());
     let next = schedule.find_next_occurrence(&after, false).ok()?;
     Some(Wall(next.timestamp().as_millisecond()))
 }

@@ -89,7 +89,7 @@ fn reload_if_changed(
 /// The first time after `after` that the schedule names, by the machine's time zone.
 fn next_scheduled(schedule: &Cron, after: Wall) -> Option<Wall> {
     let after = Timestamp::from_millisecond(after.0).ok()?;
-    let after = after.to_zoned(TimeZone::system());
+    let after = after.to_zoned_datetime(TimeZone::system());
     let next = schedule.find_next_occurrence(&after, false).ok()?;
     Some(Wall(next.timestamp().as_millisecond()))
 }

@@ -325,7 +325,7 @@ fn expected_machines(node: &AgentState, decree: &Decree) -> Expected {
     let machines = u32::from(node.settings.policy.expect);
     Expected {
         members: decree.members.iter().map(|member| member.node).collect(),
-        machines_max: Some(machines).filter(|_| late_joins.is_zero()),
+        machines_max: late_joins.is_zero().then_some(machines),
         ttl: late_joins.max(OUTLIVES_FOUNDING),
     }
 }

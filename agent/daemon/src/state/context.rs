@@ -65,7 +65,11 @@ macro_rules! context {
 
 handles!(
     /// The handles that every layer may use: heartbeats, connection strings and the server's settings.
-    CommonHandles { instance: Instance, observer: Observer, replication: Replication }
+    CommonHandles {
+        instance: Instance,
+        observer: Observer,
+        replication: Replication
+    }
 );
 
 context!(ClockContext { skew: ClockState });

@@ -5,7 +5,7 @@
 
 use crate::pg::lock_waits::{self, Waiter};
 use crate::pg::timer::Timer;
-use pgrx::{PGRXSharedMemory, PgAtomic, pg_guard, pg_shmem_init, pg_sys};
+use pgrx::{PGRXSharedMemory, PgAtomic, pg_shmem_init, pg_sys};
 use std::ffi::c_int;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicI32, AtomicU32, AtomicU64, Ordering::Relaxed};
@@ -43,7 +43,6 @@ static TIMER: OnceLock<Timer> = OnceLock::new();
 static WAIT_START: AtomicU64 = AtomicU64::new(0);
 static TICKS: AtomicU32 = AtomicU32::new(0);
 
-#[expect(unexpected_cfgs, reason = "in pgrx's macro")]
 pub fn install() {
     pg_shmem_init!(WORKERS = Workers::default());
 }

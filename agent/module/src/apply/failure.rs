@@ -60,7 +60,6 @@ thread_local! {
     static PAST: Cell<FailureHistory> = Cell::default();
 }
 
-#[expect(unexpected_cfgs, reason = "in pgrx's macro")]
 pub fn install() {
     const NONE: Error = Error {
         source: (0, 0, false),

@@ -21,7 +21,7 @@ pub fn between_transactions() {
     if unsafe { pg_sys::IsTransactionOrTransactionBlock() } {
         return;
     }
-    pgrx::check_for_interrupts!();
+    pgrx::check_for_interrupts();
     pg::reloads::reload_if_asked();
     let now = now_us();
     if now - REPORTED_AT_US.get() >= STATISTICS_EVERY_US {

@@ -3,6 +3,5 @@
 pub mod calls;
 pub mod executor;
 pub mod native;
-pub mod planner;
 pub mod start;
 pub mod utility;

@@ -64,7 +64,7 @@ unsafe extern "C-unwind" fn utility_hook(
     // SAFETY: the same. After an error the rollback removes the statement from the stack.
     let entered = unsafe { statement::stack::enter_statement(planned, text, context) };
     let tag = tree.tag();
-    crate::locks::sequences::identity::note_statement(tree);
+    crate::pg::identities::note_statement(tree);
     // SAFETY: passes the call on, with the statement or a copy of it. This frame owns nothing, so an error may jump over it.
     let next = || unsafe {
         NEXT.unwrap_or(standard_ProcessUtility)(

@@ -35,7 +35,7 @@ fn copy_bytes() -> io::Result<()> {
             vec![(client::socket(), READABLE), (worker.as_raw_fd(), READABLE)],
             60_000,
         );
-        pgrx::check_for_interrupts!();
+        pgrx::check_for_interrupts();
         if ready.contains(&worker.as_raw_fd()) {
             match worker.read(&mut buffer)? {
                 0 => return Ok(()),

@@ -5,7 +5,7 @@ use crate::mesh::streams::Inline;
 use crate::pg::processes;
 use crate::pg::shared_memory::{self, Area};
 use pgaa_locks::{Block, Mode, Need, Position, SequenceId};
-use pgrx::{PGRXSharedMemory, PgLwLock, pg_guard, pg_shmem_init, pg_sys};
+use pgrx::{PGRXSharedMemory, PgLwLock, pg_shmem_init};
 use std::cell::UnsafeCell;
 use std::ffi::c_void;
 use std::ptr::null_mut;
@@ -149,7 +149,6 @@ static GUARD: PgLwLock<Nothing> = unsafe { PgLwLock::new(c"pgaa lock requests") 
 static mut SHARED: *mut Shared = null_mut();
 static mut SLOTS: *mut Slot = null_mut();
 
-#[expect(unexpected_cfgs, reason = "in pgrx's macro")]
 pub fn install() {
     pg_shmem_init!(GUARD = Nothing::default());
     // SAFETY: only the postmaster runs. Zeros are valid for all fields but the mailboxes.

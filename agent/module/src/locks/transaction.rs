@@ -241,7 +241,7 @@ pub fn request(
         began_at,
         deadlock_ms,
     };
-    let encoded = Inline::new(&postcard::to_stdvec(&request).unwrap_or_default());
+    let encoded = Inline::new(&postcard::to_vec(&request).unwrap_or_default());
     STATE.with_borrow_mut(|state| {
         state.grant = None;
         if state

@@ -12,7 +12,6 @@ use std::time::UNIX_EPOCH;
 // SAFETY: nothing else in the server has this name.
 static COUNT: PgAtomic<AtomicU64> = unsafe { PgAtomic::new(c"pgaa anomalies") };
 
-#[expect(unexpected_cfgs, reason = "in pgrx's macro")]
 pub fn install() {
     // It begins at the time, so that a restart changes it too.
     pg_shmem_init!(

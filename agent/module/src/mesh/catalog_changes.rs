@@ -17,7 +17,6 @@ thread_local! {
 }
 
 /// Call it before the others whose callbacks write before a commit: the first one runs last.
-#[expect(unexpected_cfgs, reason = "in pgrx's macro")]
 pub fn install() {
     // It begins at the time, so that a restart changes it too.
     pg_shmem_init!(

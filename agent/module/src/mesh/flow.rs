@@ -2,7 +2,7 @@
 //!
 //! Times are microseconds of [`now_us`]. Nothing here takes a lock: a race only misjudges one delay.
 
-use pgrx::{PGRXSharedMemory, PgAtomic, pg_guard, pg_shmem_init, pg_sys};
+use pgrx::{PGRXSharedMemory, PgAtomic, pg_shmem_init};
 use std::sync::atomic::{AtomicI32, AtomicU32, AtomicU64, Ordering::Relaxed};
 
 /// More than the peers of the largest mesh.
@@ -82,7 +82,6 @@ impl Default for Flow {
     }
 }
 
-#[expect(unexpected_cfgs, reason = "in pgrx's macro")]
 pub fn install() {
     pg_shmem_init!(FLOW = Flow::default());
 }

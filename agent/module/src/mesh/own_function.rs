@@ -2,6 +2,7 @@
 
 use super::worker;
 use crate::pg::{self, Procedure};
+use pgrx::IntoDatum;
 use pgrx::pg_sys::{self, Oid};
 use std::ffi::CStr;
 
@@ -20,10 +21,27 @@ pub fn find_own_function(name: &CStr, arguments: &[Oid]) -> Option<Oid> {
 
 /// Calls a function without arguments, if the database has it. Needs a transaction.
 pub fn call_own_function(name: &CStr) {
-    if let Some(function) = find_own_function(name, &[]) {
-        // SAFETY: the function takes no argument.
-        unsafe { call_with(function, &[]) };
+    call_typed(name, []);
+}
+
+/// A value with its type.
+pub struct Argument(Oid, pg_sys::Datum);
+
+impl<T: IntoDatum + Copy> From<T> for Argument {
+    fn from(value: T) -> Argument {
+        let datum = value.into_datum();
+        Argument(
+            T::type_oid(),
+            datum.unwrap_or_else(|| pgrx::error!("an argument is null")),
+        )
     }
+}
+
+/// `None` for null, and if the database lacks the function.
+pub fn call_typed<const N: usize>(name: &CStr, arguments: [Argument; N]) -> Option<pg_sys::Datum> {
+    let function = find_own_function(name, &arguments.each_ref().map(|it| it.0))?;
+    // SAFETY: the function was found by these types.
+    unsafe { call_with(function, &arguments.map(|it| it.1)) }
 }
 
 /// Calls a function with a snapshot. `None` stands for null.

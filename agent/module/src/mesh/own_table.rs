@@ -20,16 +20,13 @@ fn open(name: &CStr, lock: u32) -> Option<OpenRelation> {
 /// `None` also if the lock isn't free. It lasts until the end of the transaction.
 pub fn open_if_unlocked(name: &CStr, lock: u32) -> Option<OpenRelation> {
     let oid = pg::relation_oid(worker::own_schema(), name);
-    // SAFETY: any OID can be locked.
-    let is_locked = unsafe { pg_sys::ConditionalLockRelationOid(oid, lock.cast_signed()) };
-    is_locked.then(|| open(name, pg_sys::NoLock))?
+    pg::try_lock_relation(oid, lock).then(|| open(name, pg_sys::NoLock))?
 }
 
 /// The newest value of a boolean or integer column of `pgaa.local`. Keeps no lock. Needs a transaction.
 pub fn read_local_column(column: &CStr) -> Option<usize> {
     let table = open(c"local", pg_sys::AccessShareLock)?;
-    // SAFETY: a catalog lookup, which only reads the name.
-    let number = unsafe { pg_sys::get_attnum(table.oid(), column.as_ptr()) };
+    let number = pg::column_number(table.oid(), column);
     let mut scan = Scan::all(&table);
     scan.next_row()?.datum(number).map(Datum::value)
 }

@@ -99,7 +99,7 @@ fn is_current(index: &Relation) -> bool {
         let now = pg_sys::RegisterSnapshot(pg_sys::GetNonHistoricCatalogSnapshot(classes.oid()));
         let present = Scan::new(&classes, now, pg_sys::ClassOidIndexId.into(), &mut key)
             .next_row()
-            .map(|row| identity(&*pg_sys::GETSTRUCT(row.tuple()).cast()));
+            .map(|row| identity(&*pg_sys::GETSTRUCT!(row.tuple()).get().cast()));
         pg_sys::UnregisterSnapshot(now);
         present == Some(identity(index.class()))
     }

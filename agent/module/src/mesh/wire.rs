@@ -85,7 +85,8 @@ pub fn truncate_messages(names: &[Vec<u8>]) -> [Vec<u8>; 2] {
                 .into_iter()
                 .chain([*byte])
         });
-        [b'"'].into_iter().chain(escaped).chain([b'"']).collect()
+        let quote = *b"\"";
+        quote.into_iter().chain(escaped).chain(quote).collect()
     };
     let elements: Vec<Vec<u8>> = names.iter().map(quoted).collect();
     let array = [b"{", &elements.join(&b',')[..], b"}"].concat();

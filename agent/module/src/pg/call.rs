@@ -49,20 +49,21 @@ impl<'a> Call<'a> {
     /// The value to return. `None` makes the result null.
     pub fn result(self, value: Option<Datum>) -> Datum {
         // SAFETY: the call is in progress.
-        value.unwrap_or_else(|| unsafe { pgrx::pg_return_null(self.0) })
+        unsafe { (*self.0).isnull = value.is_none() };
+        value.unwrap_or(Datum::null())
     }
 
     /// Raises an error unless a row trigger has made the call.
     pub fn row_trigger(self) -> RowTrigger<'a> {
         // SAFETY: the kind of the context is checked before it is read.
         let data = unsafe {
-            pgrx::called_as_trigger(self.0)
+            pg_sys::CALLED_AS_TRIGGER!(self.0)
                 .then(|| &*(*self.0).context.cast::<pg_sys::TriggerData>())
         };
         let Some(data) = data.filter(|data| !data.tg_trigtuple.is_null()) else {
             pgrx::error!("this function must be called by a row trigger");
         };
-        let is_update = pgrx::trigger_fired_by_update(data.tg_event);
+        let is_update = pg_sys::TRIGGER_FIRED_BY_UPDATE!(data.tg_event);
         // SAFETY: the trigger, the table and its rows stay valid until the call returns.
         unsafe {
             let table = Relation::from_ptr(data.tg_relation);

@@ -29,7 +29,7 @@ impl CacheEntry {
     /// The columns of fixed length, as the catalog's `FormData` structure.
     pub fn form<T>(&self) -> *mut T {
         // SAFETY: the entry is pinned.
-        unsafe { pg_sys::GETSTRUCT(self.tuple).cast() }
+        unsafe { pg_sys::GETSTRUCT!(self.tuple).get().cast() }
     }
 
     /// # Safety
@@ -285,4 +285,16 @@ pub fn default_partition(table: Oid) -> Oid {
     }
     // SAFETY: a catalog lookup.
     unsafe { pg_sys::ffi::pg_guard_ffi_boundary(|| get_default_partition_oid(table)) }
+}
+
+/// Takes a lock until the end of the transaction, unless that means waiting.
+pub fn try_lock_relation(relation: Oid, lock: u32) -> bool {
+    // SAFETY: any OID can be locked.
+    unsafe { pg_sys::ConditionalLockRelationOid(relation, lock.cast_signed()) }
+}
+
+/// 0 if the table has no such column.
+pub fn column_number(table: Oid, column: &CStr) -> i16 {
+    // SAFETY: a catalog lookup, which only reads the name.
+    unsafe { pg_sys::get_attnum(table, column.as_ptr()) }
 }

@@ -1,14 +1,16 @@
-//! Replaces the expression that fills an identity column with a call of `nextval()`.
+//! Replaces the expression that fills an identity column with a call of `nextval()`. PostgreSQL would draw its values directly,
+//! where no hook sees that.
 
-use super::{Relation, sequence};
-use pgrx::pg_sys::{self, Expr, Node, NodeTag, Oid, Query, TupleDesc};
+use super::tree::Tree;
+use super::{Call, OpenRelation, Relation, sequence};
+use pgrx::pg_sys::{self, Expr, List, Node, NodeTag, Oid, Query, TupleDesc};
 use pgrx::{PgMemoryContexts, pg_guard};
 use std::cell::Cell;
 use std::ffi::{c_int, c_void};
 use std::ptr::null_mut;
 
 /// The collation of such a call. None has this OID, so SQL can't imitate it.
-pub const OWN_CALL: Oid = Oid::from_u32(1);
+const OWN_CALL: Oid = Oid::from_u32(1);
 
 type Visit<T> = unsafe extern "C-unwind" fn(*mut Node, *mut c_void) -> T;
 
@@ -41,9 +43,64 @@ unsafe extern "C-unwind" {
     ) -> *mut Node;
 }
 
+static mut NEXT_CHECK: pg_sys::ExecutorCheckPerms_hook_type = None;
+
 thread_local! {
+    /// Has a `COPY` begun that has not checked its privileges yet?
+    static IS_COPYING: Cell<bool> = const { Cell::new(false) };
     /// The descriptors of the last [`replace_in_cache`]. `COPY` may still point to either.
     static PINNED: Cell<Option<[TupleDesc; 2]>> = const { Cell::new(None) };
+}
+
+pub fn install() {
+    // SAFETY: runs once, in the postmaster's only thread.
+    unsafe {
+        NEXT_CHECK = pg_sys::ExecutorCheckPerms_hook;
+        pg_sys::ExecutorCheckPerms_hook = Some(check_hook);
+    }
+}
+
+/// Does this call fill an identity column? It needs no privilege.
+pub fn is_own_call(call: Call) -> bool {
+    // SAFETY: the call is running.
+    unsafe { (*call.as_ptr()).fncollation == OWN_CALL }
+}
+
+/// Call it before each utility statement.
+pub fn note_statement(statement: Tree) {
+    // SAFETY: the node is read as its tag says.
+    let is_from = || unsafe { (*statement.as_ptr().cast::<pg_sys::CopyStmt>()).is_from };
+    IS_COPYING.set(statement.tag() == NodeTag::T_CopyStmt && is_from());
+}
+
+/// The last hook before `COPY` looks up the defaults. It has its table open by then.
+unsafe extern "C-unwind" fn check_hook(
+    tables: *mut List,
+    #[cfg(not(feature = "pg15"))] privileges: *mut List,
+    reports: bool,
+) -> bool {
+    // SAFETY: passes the call on. The list has range table entries.
+    unsafe {
+        let is_allowed = NEXT_CHECK.is_none_or(|next| {
+            next(
+                tables,
+                #[cfg(not(feature = "pg15"))]
+                privileges,
+                reports,
+            )
+        });
+        if let (true, [table]) = (IS_COPYING.take(), super::list_cells(tables)) {
+            prepare_copy((*table.ptr_value.cast::<pg_sys::RangeTblEntry>()).relid);
+        }
+        is_allowed
+    }
+}
+
+#[pg_guard]
+extern "C-unwind" fn prepare_copy(table: pg_sys::Oid) {
+    if let Some(table) = OpenRelation::cached(table) {
+        replace_in_cache(&table);
+    }
 }
 
 /// Returns the query itself, or a changed copy.
@@ -113,7 +170,7 @@ extern "C-unwind" fn call_for(identity: &pg_sys::NextValueExpr) -> *mut Expr {
 }
 
 /// Makes an open table's identity columns look like columns with such a default, until anybody opens the table again.
-pub fn replace_in_cache(table: &Relation) {
+fn replace_in_cache(table: &Relation) {
     let (original, columns) = (table.descriptor(), table.columns());
     let identities: Vec<_> = columns
         .iter()

@@ -10,7 +10,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 // SAFETY: nothing else in the server has this name.
 static IS_UNCONFIRMED: PgAtomic<AtomicBool> = unsafe { PgAtomic::new(c"pgaa layout") };
 
-#[expect(unexpected_cfgs, reason = "in pgrx's macro")]
 pub fn install() {
     pg_shmem_init!(IS_UNCONFIRMED);
     let text = c"Shows whether large transactions are sent only at their commit, because the reorder buffer has an unknown layout.";

@@ -24,6 +24,7 @@ pub mod notifications;
 pub mod pages;
 pub mod parameters;
 pub mod patch;
+pub mod planner;
 pub mod processes;
 pub mod random_uuids;
 mod relation;

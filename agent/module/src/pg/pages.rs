@@ -55,7 +55,7 @@ pub unsafe fn read_version(table: &Relation, mut tuple_id: ItemPointerData) -> O
     unsafe {
         let buffer = pg_sys::ReadBuffer(table.as_ptr(), block);
         pg_sys::LockBuffer(buffer, pg_sys::BUFFER_LOCK_SHARE as _);
-        let page = pg_sys::BufferGetPage(buffer);
+        let page = pg_sys::BufferGetPage!(buffer).get();
         let is_found = pg_sys::heap_hot_search_buffer(
             &raw mut tuple_id,
             table.as_ptr(),

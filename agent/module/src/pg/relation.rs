@@ -91,9 +91,13 @@ impl Relation {
     }
 
     /// Dropped columns are included.
-    pub fn columns(&self) -> pgrx::PgTupleDesc<'_> {
-        // SAFETY: the open relation keeps its descriptor, and this wrapper doesn't release it.
-        unsafe { pgrx::PgTupleDesc::from_pg_unchecked(self.descriptor()) }
+    pub fn columns(&self) -> &[pg_sys::FormData_pg_attribute] {
+        let (descriptor, count) = (self.descriptor(), self.column_count());
+        if count == 0 {
+            return &[];
+        }
+        // SAFETY: the open relation keeps its descriptor, which has the columns in one array.
+        unsafe { std::slice::from_raw_parts(pg_sys::TupleDescAttr!(descriptor, 0).get(), count) }
     }
 
     /// Dropped columns are included.
@@ -225,9 +229,7 @@ impl OpenRelation {
 
     /// Opens a relation for reading, unless that would wait for a lock.
     pub fn if_unlocked(oid: Oid) -> Option<OpenRelation> {
-        // SAFETY: any OID can be locked.
-        let is_locked =
-            unsafe { pg_sys::ConditionalLockRelationOid(oid, pg_sys::AccessShareLock as LOCKMODE) };
+        let is_locked = super::try_lock_relation(oid, pg_sys::AccessShareLock);
         let mut relation = is_locked.then(|| OpenRelation::if_exists(oid, pg_sys::NoLock))??;
         relation.released = pg_sys::AccessShareLock;
         Some(relation)

@@ -101,6 +101,15 @@ impl<'a> Row<'a> {
         }
     }
 
+    /// `None` unless the column has a `bytea`.
+    pub fn bytes(self, column: i16) -> Option<&'a [u8]> {
+        let value = self.datum(column)?;
+        let type_oid = self.table.columns().get(column as usize - 1)?.atttypid;
+        (type_oid == pg_sys::BYTEAOID).then_some(())?;
+        // SAFETY: the value has this type.
+        unsafe { pgrx::FromDatum::from_datum(value, false) }
+    }
+
     /// `None` for null, and if the table has no such column.
     pub fn datum(self, column: i16) -> Option<Datum> {
         let column = NonZeroUsize::new(column.try_into().ok()?)
@@ -188,10 +197,10 @@ pub unsafe fn lock_row(
 ) -> Option<Row<'_>> {
     let (table, snapshot) = (relation.as_ptr(), &raw mut pg_sys::SnapshotSelfData);
     let mut tuple = pg_sys::HeapTupleData::default();
-    pgrx::itemptr::item_pointer_set_all(&mut tuple.t_self, block, offset);
     let (mut fetched, mut locked) = (0, 0);
     // SAFETY: the table is a heap. The first pin keeps vacuum from removing the tuple until it is copied.
     unsafe {
+        pg_sys::ItemPointerSet!(&raw mut tuple.t_self, block, offset);
         if !pg_sys::heap_fetch(table, snapshot, &mut tuple, &mut fetched, false) {
             return None;
         }

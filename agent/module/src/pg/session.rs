@@ -143,7 +143,7 @@ pub fn await_latch(time_ms: u64, event: u32) {
         pg_sys::WaitLatch(pg_sys::MyLatch, events.cast_signed(), time_ms as _, event);
         pg_sys::ResetLatch(pg_sys::MyLatch);
     }
-    pgrx::check_for_interrupts!();
+    pgrx::check_for_interrupts();
 }
 
 /// A prepared transaction commits in any session, even after a restart.

@@ -51,7 +51,7 @@ fn run_batch(membership: &PoolSlot) -> bool {
     // SAFETY: no transaction is open.
     unsafe { pg_sys::StartTransactionCommand() };
     while let left_us @ 1.. = ends_at_us.saturating_sub(now_us()) {
-        pgrx::check_for_interrupts!();
+        pgrx::check_for_interrupts();
         match membership.take_job() {
             Some((ticket, job)) => {
                 membership.finish_job(ticket, run_job(&job));

@@ -270,8 +270,7 @@ impl Upstream {
                 .chain([pg::now().cast_unsigned()])
                 .flat_map(u64::to_be_bytes);
             if self.connection.send(
-                &[b'r']
-                    .into_iter()
+                &std::iter::once(b'r')
                     .chain(numbers)
                     .chain([0])
                     .collect::<Vec<_>>(),

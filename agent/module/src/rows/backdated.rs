@@ -6,7 +6,7 @@ use crate::mesh::progress;
 use crate::mesh::rule::Commit;
 use crate::pg;
 use pgrx::pg_sys::{self, XactEvent};
-use pgrx::{PGRXSharedMemory, PgLwLock, pg_guard, pg_shmem_init};
+use pgrx::{PGRXSharedMemory, PgLwLock, pg_shmem_init};
 use std::sync::atomic::Ordering::SeqCst;
 
 /// An author that lacks more backdated commits than this counts as one that may have seen them.
@@ -18,7 +18,6 @@ unsafe impl PGRXSharedMemory for CommitOrder<KEPT> {}
 // SAFETY: nothing else in the server has this name.
 static ORDER: PgLwLock<CommitOrder<KEPT>> = unsafe { PgLwLock::new(c"pgaa commit order") };
 
-#[expect(unexpected_cfgs, reason = "in pgrx's macro")]
 pub fn install() {
     pg_shmem_init!(ORDER = CommitOrder::EMPTY);
     pg::on_transaction(on_transaction);

@@ -64,7 +64,6 @@ static APPLIED: Cell<(Oid, Slots)> = const { Cell::new((Oid::INVALID, 0)) };
 }
 
 /// Call it before those whose callbacks write rows at a commit.
-#[expect(unexpected_cfgs, reason = "in pgrx's macro")]
 pub fn install() {
     pg_shmem_init!(WRITES = Writes::default());
     pg::on_transaction(on_transaction);

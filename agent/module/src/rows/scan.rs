@@ -177,7 +177,7 @@ pub fn find_and_lock<'a>(
     mut find: impl FnMut() -> Option<TupleId>,
 ) -> Option<Row<'a>> {
     loop {
-        pgrx::check_for_interrupts!();
+        pgrx::check_for_interrupts();
         if let Some(row) = lock_row(table, find()?) {
             return Some(row);
         }

@@ -151,7 +151,10 @@ impl Row<'_> {
         // SAFETY: the datum has the column's type, and is dereferenced only if that is a varlena.
         let text = unsafe {
             pg_sys::getTypeOutputInfo(column.type_oid, &mut output, &mut varlena);
-            if varlena && !fetches && pgrx::varatt_is_1b_e(datum.cast_mut_ptr()) {
+            if varlena
+                && !fetches
+                && pg_sys::VARATT_IS_1B_E!(datum.cast_mut_ptr::<pg_sys::varlena>())
+            {
                 return Value::Unchanged;
             }
             if varlena && pg_sys::toast_raw_datum_size(datum) > bytes_max {

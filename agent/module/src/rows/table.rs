@@ -252,8 +252,9 @@ impl Column {
         // SAFETY: both have this column's type. A value of variable length begins with its size.
         unsafe {
             let stored = |value: pg_sys::Datum| {
-                let bytes = usize::try_from(length)
-                    .unwrap_or_else(|_| pgrx::varsize_any(value.cast_mut_ptr()));
+                let bytes = usize::try_from(length).unwrap_or_else(|_| {
+                    pg_sys::VARSIZE_ANY!(value.cast_mut_ptr::<pg_sys::varlena>()).get() as usize
+                });
                 std::slice::from_raw_parts(value.cast_mut_ptr::<u8>(), bytes)
             };
             stored(left) == stored(right)

@@ -60,7 +60,7 @@ pub fn find_conflicting<'a>(
         return None;
     }
     loop {
-        pgrx::check_for_interrupts!();
+        pgrx::check_for_interrupts();
         let (oid, tuple_id) = executors::with_executor(table.relation, |it| {
             it.find_conflicting(new, old, &searched)
         })?;

@@ -182,7 +182,7 @@ fn seed_last_commits(next_xid: u32, running: &[pg_sys::TransactionId]) {
             open.retain(|origin| origin.number != number);
             STREAM.with_borrow_mut(|stream| stream.ledger.note_seen(number, at));
         }
-        pgrx::check_for_interrupts!();
+        pgrx::check_for_interrupts();
     }
 }
 

@@ -62,6 +62,6 @@ fn await_home() {
             pg_sys::ResetLatch(pg_sys::MyLatch);
             pg_sys::AcceptInvalidationMessages();
         }
-        pgrx::check_for_interrupts!();
+        pgrx::check_for_interrupts();
     }
 }

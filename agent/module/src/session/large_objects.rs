@@ -202,7 +202,7 @@ extern "C-unwind" fn choose_oid(wanted: Datum) -> Datum {
         if let Some(object) = free {
             return object.into();
         }
-        pgrx::check_for_interrupts!();
+        pgrx::check_for_interrupts();
     }
     pgrx::error!("this node has no free OID for a large object");
 }
@@ -262,7 +262,7 @@ unsafe extern "C-unwind" fn send_data(object: Datum, position: usize, data: Datu
         unsafe {
             scratch.run(|| emit_change(object, WRITE, position, pgrx::IntoDatum::into_datum(chunk)))
         };
-        pgrx::check_for_interrupts!();
+        pgrx::check_for_interrupts();
     }
 }
 
@@ -283,7 +283,7 @@ extern "C-unwind" fn send_content(object: Datum) {
                     )
                 });
                 emit_change(object, WRITE, position, Some(chunk));
-                pgrx::varsize_any_exhdr(chunk.cast_mut_ptr())
+                pg_sys::VARSIZE_ANY_EXHDR!(chunk.cast_mut_ptr::<pg_sys::varlena>()).get() as usize
             })
         }
     };
@@ -296,7 +296,7 @@ extern "C-unwind" fn send_content(object: Datum) {
         let mut position = 0;
         while send(position) == CHUNK_BYTES {
             position += CHUNK_BYTES;
-            pgrx::check_for_interrupts!();
+            pgrx::check_for_interrupts();
         }
         // SAFETY: pushed above.
         unsafe { pg_sys::PopActiveSnapshot() };

@@ -35,7 +35,7 @@ impl Allowance {
         // It always finds a value: `more` has one for every other.
         let _ = self
             .0
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, more);
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, more);
     }
 
     fn spend(&self, bytes: usize) -> io::Result<()> {
@@ -45,7 +45,7 @@ impl Allowance {
         };
         let spent = self
             .0
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, spend);
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, spend);
         let refused =
             |_| io::Error::other("the other side sent too much before it identified itself");
         spent.map(drop).map_err(refused)

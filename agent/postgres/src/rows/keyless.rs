@@ -88,7 +88,9 @@ impl Rows {
         let values = |texts: &Texts| {
             texts
                 .get(1..)?
-                .chunks_exact(2)
+                .as_chunks::<2>()
+                .0
+                .iter()
                 .map(|pair| Some((pair[0].clone()?, pair[1].clone())))
                 .collect()
         };

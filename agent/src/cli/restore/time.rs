@@ -42,7 +42,7 @@ fn parse_timestamp(text: &str, zone: &TimeZone) -> Result<Timestamp, String> {
     if let Some(utc) = text.strip_suffix("UTC") {
         let civil: DateTime = utc.trim().parse().map_err(|_| bad())?;
         return civil
-            .to_zoned(TimeZone::UTC)
+            .to_zoned_datetime(TimeZone::UTC)
             .map(|z| z.timestamp())
             .map_err(|_| bad());
     }
@@ -53,7 +53,7 @@ fn parse_timestamp(text: &str, zone: &TimeZone) -> Result<Timestamp, String> {
             "{text:?} is ambiguous or doesn't exist in this time zone; add the offset, as in {text}+01"
         )
     };
-    let zoned = zone.to_ambiguous_zoned(civil).unambiguous();
+    let zoned = zone.to_ambiguous_zoned_datetime(civil).unambiguous();
     zoned.map(|zoned| zoned.timestamp()).map_err(ambiguous)
 }
 

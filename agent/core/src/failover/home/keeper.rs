@@ -356,7 +356,7 @@ impl HomeKeeper {
             if is_stuck(home) {
                 home.request = Some(Request::Force);
             } else if !is_forced && (home.key == HomeKey::Mesh || home.key == self.own_site) {
-                home.request = Some(Request::Move).filter(|_| home.serving.is_none());
+                home.request = home.serving.is_none().then_some(Request::Move);
             } else {
                 continue;
             }

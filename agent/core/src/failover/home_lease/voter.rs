@@ -74,7 +74,7 @@ impl Voter {
     #[must_use]
     pub fn restore(stored: StoredVote, floor: Option<Floor>, me: NodeId, now: Mono) -> Voter {
         let backs_another = stored.vote.home.is_some_and(|home| home != me);
-        let bound = Some(now.plus(with_drift_margin(RESTART_LEASE))).filter(|_| backs_another);
+        let bound = backs_another.then(|| now.plus(with_drift_margin(RESTART_LEASE)));
         Voter {
             stored,
             floor,

@@ -33,7 +33,7 @@ pub async fn end_sessions(node: Arc<FailoverContext>, sessions: SessionsToEnd) {
     loop {
         let is_down = *homes.observed.lock() == Standing::Down;
         let (age, waited) = (homes.now().since(begun), homes.now().since(sessions.since));
-        let spared = Some(POOLED_AGE_MAX).filter(|_| waited < time_limit && !is_down);
+        let spared = (waited < time_limit && !is_down).then_some(POOLED_AGE_MAX);
         connections = &connections & &connected_clients(port, addresses);
         match node
             .postgres

@@ -240,7 +240,7 @@ fn lock_key(table: Oid, key: &[CString]) -> bool {
             if unsafe { pg::lock_row(table.relation, tuple_id, RowLock::KeyShare) }.is_some() {
                 return Some(());
             }
-            pgrx::check_for_interrupts!();
+            pgrx::check_for_interrupts();
         }
     };
     with_leaf(table, lock).is_some()

@@ -2,14 +2,13 @@
 //!
 //! PostgreSQL's own counter draws each value. If that is another node's, the session moves the counter to the next one of its own.
 
-pub mod dumps;
-pub mod identity;
+mod dumps;
 pub mod numbering;
 
 use super::shared::{Moves, own_slot, shared, wake_worker};
 use super::worker;
 use crate::pg::sequence::{self, Counter};
-use crate::pg::{self, Call};
+use crate::pg::{self, Call, identities};
 use numbering::Numbering;
 use pgaa_locks::{Block, Need, SequenceId};
 use pgrx::pg_sys::{self, Datum, Oid};
@@ -27,7 +26,8 @@ thread_local! {
 }
 
 pub fn install() {
-    identity::install();
+    identities::install();
+    pg::planner::install(dumps::amend_query);
     numbering::install();
 }
 
@@ -37,7 +37,7 @@ pub unsafe extern "C-unwind" fn nextval(call: Call) -> Datum {
     loop {
         let moves = moves_of(sequence).ended.load(SeqCst);
         // SAFETY: this frame owns nothing, so an error may jump over it.
-        let value = unsafe { sequence::nextval_internal(sequence, !identity::is_marked(call)) };
+        let value = unsafe { sequence::nextval_internal(sequence, !identities::is_own_call(call)) };
         if keep_or_move(sequence, value, moves) {
             return value.into();
         }

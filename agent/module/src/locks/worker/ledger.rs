@@ -4,7 +4,7 @@ use crate::locks::shared::{shared, slots};
 use crate::mesh::own_table::{self, KeyedTable};
 use crate::pg::{self, Scan, processes, wal};
 use pgaa_locks::{Account, BlockMessage, Blocks, Holding, Lanes, Ledger, Millis, Node, SequenceId};
-use pgrx::{FromDatum, IntoDatum, pg_sys};
+use pgrx::{IntoDatum, pg_sys};
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::SeqCst;
 
@@ -69,11 +69,9 @@ fn read_holding(me: Node) -> Option<Holding> {
 impl Accounts<'_> {
     fn read(&self, sequence: SequenceId) -> Option<Account> {
         let row = self.table.find(sequence)?;
-        // SAFETY: the column is a bytea.
-        let blocks = unsafe { <&[u8]>::from_datum(row.datum(3)?, false) }?;
         Some(Account {
             ceded: row.datum(2)?.value() as i64,
-            blocks: postcard::from_bytes(blocks).unwrap_or_default(),
+            blocks: postcard::from_bytes(row.bytes(3)?).unwrap_or_default(),
         })
     }
 
@@ -82,7 +80,7 @@ impl Accounts<'_> {
             if self.read(sequence).unwrap_or_default().blocks != account.blocks {
                 announce(sequence, account);
             }
-            let blocks = postcard::to_stdvec(&account.blocks).unwrap_or_default();
+            let blocks = postcard::to_vec(&account.blocks).unwrap_or_default();
             let row = [
                 Some(sequence.into()),
                 Some(account.ceded.into()),

@@ -77,7 +77,7 @@ impl Link {
     }
 
     fn push(&mut self, message: &impl Serialize) {
-        let bytes = postcard::to_stdvec(message).unwrap_or_default();
+        let bytes = postcard::to_vec(message).unwrap_or_default();
         self.output
             .extend((bytes.len() as u32).to_le_bytes().into_iter().chain(bytes));
     }

@@ -40,10 +40,7 @@ pub fn start_unless_running() {
     let (shared, now) = (shared(), now_ms());
     let is_due = |at: Millis| (now >= at + START_MS).then_some(now);
     if shared.worker.load(SeqCst) == 0
-        && shared
-            .started_at
-            .fetch_update(SeqCst, SeqCst, is_due)
-            .is_ok()
+        && shared.started_at.try_update(SeqCst, SeqCst, is_due).is_ok()
     {
         background_worker::start_once("pgaa lock worker", ENTRY_POINT, pg::database_oid().into());
     }
@@ -161,7 +158,7 @@ impl Worker {
                 waiter.forget();
             }
             waiter.wait(self.locks.server.links.interests(), pause.max(1));
-            pgrx::check_for_interrupts!();
+            pgrx::check_for_interrupts();
             pg::reloads::reload_if_asked();
         }
     }

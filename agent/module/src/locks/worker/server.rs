@@ -157,7 +157,7 @@ impl Server for LocalServer {
     fn reply(&mut self, session: Session, number: u64, reply: Reply) {
         self.answered.push((session, reply == Reply::Deadlock));
         if let Some(index) = self.slots.remove(&session) {
-            let encoded = Inline::new(&postcard::to_stdvec(&reply).unwrap_or_default());
+            let encoded = Inline::new(&postcard::to_vec(&reply).unwrap_or_default());
             slots()[index]
                 .mailbox
                 .with(|it| it.reply = Some((number, encoded)));

@@ -54,7 +54,6 @@ unsafe impl PGRXSharedMemory for Pool {}
 // SAFETY: nothing else in the server has this name.
 static POOL: PgLwLock<Pool> = unsafe { PgLwLock::new(c"pgaa prefetch") };
 
-#[expect(unexpected_cfgs, reason = "in pgrx's macro")]
 pub fn install() {
     pg_shmem_init!(POOL = Pool::default());
     GucRegistry::define_int_guc(

@@ -7,7 +7,7 @@ use super::{position_file, progress};
 use crate::mesh::spool::{Directory, Extent};
 use crate::mesh::wire::KeptParts;
 use crate::pg;
-use pgrx::{PGRXSharedMemory, PgLwLock, pg_guard, pg_shmem_init, pg_sys};
+use pgrx::{PGRXSharedMemory, PgLwLock, pg_shmem_init, pg_sys};
 use std::ffi::CString;
 use std::path::{Path, PathBuf};
 
@@ -171,7 +171,6 @@ unsafe impl PGRXSharedMemory for Streams {}
 // SAFETY: nothing else in the server has this name.
 static STREAMS: PgLwLock<Streams> = unsafe { PgLwLock::new(c"pgaa streams") };
 
-#[expect(unexpected_cfgs, reason = "in pgrx's macro")]
 pub fn install() {
     pg_shmem_init!(STREAMS = Streams::default());
 }

@@ -93,7 +93,7 @@ impl Receiver {
     pub fn run(mut self) -> io::Result<()> {
         let mut is_called = false;
         loop {
-            pgrx::check_for_interrupts!();
+            pgrx::check_for_interrupts();
             pg::reloads::reload_if_asked();
             let now = now_us();
             let Some(stream) = streams::with_stream(self.id, |it| Stream {

@@ -34,10 +34,7 @@ pub fn value_of_sum(column: &Column, sum: AnyNumeric) -> (Option<Datum>, bool) {
 
 /// The modifier of `numeric(p, s)` has `p` in its upper half and `s`, signed, in its lowest 11 bits.
 fn fits_precision(text: &str, modifier: i32) -> bool {
-    let Some(packed) = modifier
-        .checked_sub(pg_sys::VARHDRSZ as i32)
-        .filter(|it| *it >= 0)
-    else {
+    let Some(packed) = modifier.checked_sub(pg_sys::VARHDRSZ).filter(|it| *it >= 0) else {
         return true;
     };
     let digits_max = (packed >> 16) - (((packed & 0x7ff) ^ 1024) - 1024);

@@ -90,7 +90,7 @@ unsafe extern "C-unwind" fn enter_function(info: pg_sys::FunctionCallInfo) -> Sa
     let (oid, fired_for) = unsafe {
         let trigger = (*info).context.cast::<pg_sys::TriggerData>();
         let table_owner = || (*(*(*trigger).tg_relation).rd_rel).relowner;
-        let fired_for = pgrx::called_as_trigger(info).then(table_owner);
+        let fired_for = pg_sys::CALLED_AS_TRIGGER!(info).then(table_owner);
         ((*(*info).flinfo).fn_oid, fired_for)
     };
     let Some(function) = Function::find(oid) else {

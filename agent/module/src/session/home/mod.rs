@@ -17,7 +17,7 @@ pub use session::{
 
 use crate::pg::boot_time_ms;
 use lease::Lease;
-use pgrx::{PGRXSharedMemory, PgLwLock, pg_guard, pg_shmem_init, pg_sys};
+use pgrx::{PGRXSharedMemory, PgLwLock, pg_shmem_init};
 
 /// A node's name with its terminator.
 type Name = [u8; 64];
@@ -78,7 +78,6 @@ unsafe impl PGRXSharedMemory for Shared {}
 // SAFETY: nothing else in the server has this name.
 static SHARED: PgLwLock<Shared> = unsafe { PgLwLock::new(c"pgaa home lease") };
 
-#[expect(unexpected_cfgs, reason = "in pgrx's macro")]
 pub fn install() {
     pg_shmem_init!(
         SHARED = Shared {

@@ -67,9 +67,8 @@ fn move_all(all: MoveAll) -> bool {
     // SAFETY: only reads the name.
     let target = unsafe { pg::copy_bytes(pg_sys::quote_identifier(all.new_tablespacename)) };
     for (relation, name) in relations_in(from, kinds, all) {
-        let mode = pg_sys::AccessExclusiveLock as _;
-        // SAFETY: a failure of the next statement releases the lock.
-        if all.nowait && !unsafe { pg_sys::ConditionalLockRelationOid(relation, mode) } {
+        // A failure of the next statement releases the lock.
+        if all.nowait && !pg::try_lock_relation(relation, pg_sys::AccessExclusiveLock) {
             let name = String::from_utf8_lossy(&name);
             pgrx::ereport!(
                 ERROR,
@@ -103,7 +102,11 @@ fn relations_in(tablespace: Oid, kinds: &[u8], all: MoveAll) -> Vec<(Oid, Vec<u8
     let (mut scan, mut found) = (Scan::all(&classes), Vec::new());
     while let Some(row) = scan.next_row() {
         // SAFETY: a row of pg_class.
-        let class = unsafe { &*pg_sys::GETSTRUCT(row.tuple()).cast::<pg_sys::FormData_pg_class>() };
+        let class = unsafe {
+            &*pg_sys::GETSTRUCT!(row.tuple())
+                .get()
+                .cast::<pg_sys::FormData_pg_class>()
+        };
         let schema = class.relnamespace;
         let is_system = class.oid.to_u32() < pg_sys::FirstNormalObjectId && is_default
             || schema == pg_sys::PG_TOAST_NAMESPACE.into()

@@ -70,7 +70,7 @@ unsafe extern "C-unwind" fn fire_trigger(call: FunctionCallInfo) -> Datum {
     let event = unsafe {
         (*(*call).flinfo).fn_addr = called;
         let data = (*call).context.cast::<pg_sys::EventTriggerData>();
-        pgrx::is_a(data.cast(), pg_sys::NodeTag::T_EventTriggerData)
+        (crate::pg::tree::Tree::new(data).tag() == pg_sys::NodeTag::T_EventTriggerData)
             .then(|| CStr::from_ptr((*data).event))
     };
     let Some(called) = called else {

@@ -6,7 +6,6 @@
 
 use super::{ConnectionOptions, WireError};
 use nix::sys::socket::{setsockopt, sockopt};
-use rustls::crypto::ring as ring_provider;
 use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName};
 use std::io;
@@ -125,7 +124,7 @@ fn tls_config(words: &ConnectionOptions) -> io::Result<ClientConfig> {
     let key = pem::parse(key.as_slice()).map_err(io::Error::other)?;
     let key = PrivatePkcs8KeyDer::from(key.into_contents());
     let shown = read_certificates(words, "sslcert")?;
-    let provider = Arc::new(ring_provider::default_provider());
+    let provider = pgaa_base::trust::crypto_provider();
     let config = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])
         .map_err(io::Error::other)?
