@@ -52,10 +52,12 @@ def freeze(targets: list[str]) -> Frozen:
     listing = ["cargo", "nextest", "list", "--workspace", "--list-type=binaries-only", "--message-format=json"]
     binaries = output(*listing, *targets)
     path = new_path()
-    (path / "debug/deps").mkdir(parents=True)
+    (path / "debug").mkdir(parents=True)
     frozen = Frozen(path)
     for binary in json.loads(binaries)["rust-binaries"].values():
-        shutil.copy2(binary["binary-path"], path / "debug/deps")
+        copy = path / pathlib.Path(binary["binary-path"]).resolve().relative_to(TARGET.resolve())
+        copy.parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy2(binary["binary-path"], copy)
     for program in (TARGET / "debug").glob("pgaa-*"):
         shutil.copy2(program, path / "debug")
     if os.environ.get("PGAA_TEST_OPTIMISED"):

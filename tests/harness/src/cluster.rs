@@ -407,7 +407,7 @@ pub fn built_agent() -> Result<PathBuf> {
         Some(path) => PathBuf::from(path),
         None => {
             let test = std::env::current_exe()?;
-            let profile = test.ancestors().find(|path| path.join("deps").is_dir());
+            let profile = test.ancestors().find(|path| path.join("pgaa-agent").is_file());
             profile
                 .context("no target directory above this test")?
                 .join("pgaa-agent")
