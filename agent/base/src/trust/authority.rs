@@ -85,7 +85,10 @@ impl Authority {
         subject.push(DnType::CommonName, "pgaa");
         let mut params = CertificateParams::default();
         params.distinguished_name = subject;
-        Authority::self_signed(as_ca(params, root::BELOW_ROOT, now)?, KeyPair::generate()?)
+        Authority::self_signed(
+            as_ca(params, root::BELOW_ROOT, now)?,
+            KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?,
+        )
     }
 
     /// The CA that an organisation has made for this cluster. `text` has its key and certificate, and those between
@@ -438,7 +441,7 @@ mod tests {
 
     #[test]
     fn a_certificate_says_what_the_mesh_and_postgresql_need() {
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let request = csr(&node_params(NODE).unwrap(), &key);
         let authority = authority();
         let der = authority.issue(&request, CLUSTER, NODE, NOW).unwrap();
@@ -474,7 +477,10 @@ mod tests {
 
     #[test]
     fn the_ca_of_an_organisation_is_used_under_its_name() {
-        let (root, key) = (authority(), KeyPair::generate().unwrap());
+        let (root, key) = (
+            authority(),
+            KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+        );
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, "Data");
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
@@ -489,7 +495,10 @@ mod tests {
             [ca.ca_der(), signed.der()].map(|der| names::parse_certificate(der).unwrap());
         assert_eq!(own.subject().as_raw(), theirs.subject().as_raw());
         assert!(own.verify_signature(None).is_ok(), "it is a root itself");
-        let node = csr(&node_params(NODE).unwrap(), &KeyPair::generate().unwrap());
+        let node = csr(
+            &node_params(NODE).unwrap(),
+            &KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+        );
         let issued = ca.issue(&node, CLUSTER, NODE, NOW).unwrap();
         let issued = names::parse_certificate(&issued).unwrap();
         assert!(issued.verify_signature(Some(theirs.public_key())).is_ok());
@@ -516,7 +525,10 @@ mod tests {
 
     #[test]
     fn a_node_names_itself_as_applications_do() {
-        let request = csr(&node_params(NODE).unwrap(), &KeyPair::generate().unwrap());
+        let request = csr(
+            &node_params(NODE).unwrap(),
+            &KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+        );
         let names = ["10.0.0.11", "::1", "db1.example.com"]
             .map(str::to_owned)
             .into();
@@ -533,7 +545,7 @@ mod tests {
     #[test]
     fn only_the_own_name_and_a_valid_signature_are_certified() {
         let authority = authority();
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let refused = |request: &[u8]| {
             let result = authority.issue(request, CLUSTER, NODE, NOW);
             assert!(matches!(result, Err(AuthorityError::Request(_))));
@@ -581,7 +593,7 @@ mod tests {
         let meta = std::fs::metadata(directory.path().join(FILE)).unwrap();
         assert_eq!(meta.permissions().mode() & 0o777, 0o600);
         let loaded = Authority::load(directory.path()).unwrap().unwrap();
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let request = csr(&node_params(NODE).unwrap(), &key);
         let der = loaded.issue(&request, CLUSTER, NODE, NOW).unwrap();
         let ca = names::parse_certificate(first.ca_der()).unwrap();

@@ -449,7 +449,7 @@ fn open_key(path: &Path) -> Result<KeyPair, CredentialsError> {
         return KeyPair::from_pkcs8_der_and_sign_algo(&pkcs8, &rcgen::PKCS_ECDSA_P256_SHA256)
             .map_err(|_| damaged());
     }
-    let key = KeyPair::generate()?;
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
     let text = Zeroizing::new(pem::encode(&pem::Pem::new(
         "PRIVATE KEY",
         key.serialized_der(),

@@ -16,7 +16,10 @@ impl Authority {
         reached_by: &BTreeSet<String>,
         now: Wall,
     ) -> Result<String, AuthorityError> {
-        let (key, mut params) = (KeyPair::generate()?, CertificateParams::default());
+        let (key, mut params) = (
+            KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?,
+            CertificateParams::default(),
+        );
         params
             .distinguished_name
             .push(DnType::CommonName, "pgaa balancer");

@@ -28,7 +28,10 @@ impl Authority {
         if !self.is_own() {
             return Ok(None);
         }
-        let (root, key) = (self.root(now)?, KeyPair::generate()?);
+        let (root, key) = (
+            self.root(now)?,
+            KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?,
+        );
         // With the root's name it is a new key of the same CA, which the roots from before 0.3.0 allow (RFC 5280, 6.1.4).
         let mut params = CertificateParams::default();
         params.distinguished_name =
