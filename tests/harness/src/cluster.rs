@@ -407,7 +407,9 @@ pub fn built_agent() -> Result<PathBuf> {
         Some(path) => PathBuf::from(path),
         None => {
             let test = std::env::current_exe()?;
-            let profile = test.ancestors().find(|path| path.join("pgaa-agent").is_file());
+            let profile = test
+                .ancestors()
+                .find(|path| path.join("pgaa-agent").is_file());
             profile
                 .context("no target directory above this test")?
                 .join("pgaa-agent")
