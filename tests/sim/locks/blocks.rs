@@ -171,12 +171,13 @@ impl Mesh {
         let before: Vec<usize> = self.members.iter().map(|it| it.given).collect();
         (0..NODES * NODES).for_each(|it| self.set_link([it / NODES, it % NODES], true));
         self.balance_lanes();
-        (0..600).try_for_each(|step| self.step(pair(random), 60, 60_000 + step))?;
+        (0..3_000).try_for_each(|step| self.step(pair(random), 60, 60_000 + step))?;
+        // That is more than the two blocks which a node may have had left.
         match self
             .members
             .iter()
             .zip(before)
-            .position(|(it, before)| it.given < before + 256)
+            .position(|(it, before)| it.given < before + 600)
         {
             Some(node) => Err(format!("node {node} gets no values in a whole mesh")),
             None => Ok(()),
