@@ -48,7 +48,7 @@ pub extern "C-unwind" fn _PG_init() {
 /// Transaction callbacks run in the reverse of this order, which matters at a commit:
 ///
 /// 1. `session::mesh_locks` may wait, so it precedes all checks of leases.
-/// 2. `session::notify` and `apply::conflicts` write, so that the others see their writes.
+/// 2. `session::roles`, `session::notify` and `apply::conflicts` write, so that the others see their writes.
 /// 3. `rows::local_writes`, `mesh::catalog_changes` and `locks` run after all callbacks that write.
 /// 4. `apply::order` gives the commit its position, and no later callback may fail.
 /// 5. `session::flow` delays the session last, when the others have completed the commit.
@@ -95,5 +95,6 @@ fn install_hooks() {
     apply::conflicts::install();
     session::jobs::install();
     session::notify::install();
+    session::roles::install();
     session::mesh_locks::install();
 }

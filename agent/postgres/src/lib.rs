@@ -46,6 +46,7 @@ pub use instance::server::{Restart, is_instance, restart, start_by_systemd};
 pub use prepare::DatabaseIdentity;
 pub use replication::durability::{CommitWaits, WaitingCommit};
 pub use replication::edges::{RetiredOrigin, Slot, Subscription};
+pub use replication::lock_holders::LockHolder;
 pub use replication::streams::ApplyWorker;
 pub use rows::compare::ComparedTable;
 pub use rows::deletes::Deletes;

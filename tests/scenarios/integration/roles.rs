@@ -95,6 +95,67 @@ fn attributes_and_grants_are_the_same_on_all_nodes() -> Result<()> {
     })
 }
 
+/// No agent runs, so nothing but the transaction itself can send them.
+#[test]
+fn roles_and_the_databases_properties_arrive_with_their_transaction() -> Result<()> {
+    play(2, |cluster| {
+        let [a, b] = cluster.each()?;
+        cluster.await_assembly(ASSEMBLY_MAX)?;
+        await_admin_answer(cluster, &[a, b], "select pgaa.roles_travel()", "t")?;
+        a.stop_agent()?;
+        b.stop_agent()?;
+        ensure!(a.sql("create role undone; select 1 / 0").is_err());
+        for (change, question, answer) in [
+            (
+                "create role tenant login in role app",
+                "pg_has_role('tenant', 'app', 'member'), to_regrole('undone') is null",
+                "t|t",
+            ),
+            (
+                "comment on role tenant is 'it''s new'",
+                "shobj_description('tenant'::regrole, 'pg_authid')",
+                "it's new",
+            ),
+            (
+                "comment on database shop is 'live'",
+                "shobj_description(oid, 'pg_database') from pg_database where datname = 'shop'",
+                "live",
+            ),
+            (
+                "alter database shop connection limit 77",
+                "datconnlimit from pg_database where datname = 'shop'",
+                "77",
+            ),
+            (
+                "select set_config('search_path', 'Billing,\"Old\"', true); alter role tenant set search_path from current",
+                "setconfig[1] from pg_db_role_setting where setrole = 'tenant'::regrole",
+                "search_path=Billing,\"Old\"",
+            ),
+            (
+                "grant create on database shop to tenant",
+                "datacl::text ~ 'tenant=C/' from pg_database where datname = 'shop'",
+                "t",
+            ),
+        ] {
+            a.sql(change)?;
+            let position = a.sql("select pgaa.current_position()")?;
+            b.sql(&format!("select pgaa.wait_for('{position}', '30 s')"))?;
+            let found = b.sql(&format!("select {question}"))?;
+            ensure!(found == answer, "{change}: {found}");
+        }
+
+        // A rename needs the schema lease, or another node could grant to the former name.
+        let rename = "set statement_timeout = '2s'; alter role tenant rename to client";
+        ensure!(a.sql(rename).is_err(), "it has no lease");
+        a.start_agent()?;
+        b.start_agent()?;
+        cluster.await_assembly(ASSEMBLY_MAX)?;
+        a.sql("alter role tenant rename to client")?;
+        equal(cluster, "the role is renamed", &[a, b])?;
+        has(b, "r.rolname = 'client'")
+    })
+}
+
 #[test]
 fn owners_are_renamed_and_dropped() -> Result<()> {
     play_with(

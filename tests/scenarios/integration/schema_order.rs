@@ -1,4 +1,5 @@
-//! A node is cut off when it commits a schema change, and another one changes the same table before it is back.
+//! A node is cut off when it commits a schema change, and another one changes the same table before it is back, if its operator
+//! insists.
 
 use crate::verify::verify;
 use crate::{ASSEMBLY_MAX, seconds};
@@ -8,6 +9,7 @@ use pgaa_core::verify::ComparisonResult;
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::node::Node;
 use pgaa_harness::scenario::play;
+use pgaa_harness::session::Session;
 use std::thread;
 
 fn prepare(cluster: &Cluster) -> Result<[&Node; 3]> {
@@ -16,24 +18,31 @@ fn prepare(cluster: &Cluster) -> Result<[&Node; 3]> {
     cluster.each()
 }
 
-/// The author commits a change while it still has the lease, and no longer reaches these nodes.
+/// The author has a majority store its commit, and then no longer reaches these nodes when it commits.
 fn commit_unsent(cluster: &Cluster, author: &Node, cut: &[&Node], change: &str) -> Result<()> {
-    let transaction = format!("begin; {change}; select pg_sleep(3); commit");
-    thread::scope(|scope| {
-        let running = scope.spawn(|| author.application_sql(&transaction));
-        cluster.eventually(seconds(30), "the change is about to commit", |_| {
-            let found = author.sql(
-                "select count(*) from pg_stat_activity join pg_locks using (pid)
-                  where usename = 'app' and relation = 'pgaa.schema_change'::regclass and mode = 'RowExclusiveLock'",
-            )?;
-            ensure!(found == "1", "it has not got the lease");
-            Ok(())
-        })?;
-        for other in cut {
-            cluster.net.cut(author.name(), other.name())?;
-        }
-        running.join().expect("it does not panic").map(drop)
-    })
+    commit_while_cut(
+        cluster,
+        author,
+        cut,
+        &format!("{change}; set constraints all immediate"),
+    )
+}
+
+fn commit_while_cut(cluster: &Cluster, author: &Node, cut: &[&Node], change: &str) -> Result<()> {
+    let session = Session::open(author)?;
+    session.query(&format!("begin; {change}"))?;
+    for other in cut {
+        cluster.net.cut(author.name(), other.name())?;
+    }
+    session.query("commit").map(drop)
+}
+
+/// Lets a node change the schema without the last change of `a`.
+fn overrule_author(cluster: &Cluster, node: &Node) -> Result<()> {
+    let allow = |_: &Cluster| node.order(&["schema", "allow-without", "a"]).map(drop);
+    cluster
+        .eventually(seconds(60), "the author counts as down", allow)
+        .map(drop)
 }
 
 /// Both sides of a partition change the schema, first `a` and then `b`; each inserts a row afterwards.
@@ -41,6 +50,7 @@ fn on_both_sides(cluster: &Cluster, unsent: &str, later: &str, id: u32) -> Resul
     let [a, b, c] = cluster.each()?;
     commit_unsent(cluster, a, &[b, c], unsent)?;
     a.application_sql(&format!("insert into work (id, size) values ({id}, 0)"))?;
+    overrule_author(cluster, b)?;
     b.application_sql(later)?;
     b.application_sql(&format!(
         "insert into work (id, size) values ({}, 0)",
@@ -77,6 +87,43 @@ fn ensure_resynchronised<const N: usize>(cluster: &Cluster, wanted: [usize; N]) 
         );
     }
     Ok(())
+}
+
+/// A deployment finds its migration missing on another node, and repeats it there.
+#[test]
+fn a_cut_link_empties_no_node_unless_its_operator_insists() -> Result<()> {
+    play(3, |cluster| {
+        let [a, b, c] = prepare(cluster)?;
+        let migration = "alter table work add x int default 1";
+        commit_unsent(cluster, a, &[b, c], migration)?;
+        a.application_sql("insert into work values (1, 0)")?;
+        b.refuses(
+            migration,
+            "may have committed a schema change that no other node has",
+        )?;
+        cluster.net.heal()?;
+        await_rows(cluster, "(1,0,1)")?;
+
+        // No majority learns of this commit, so it fails, and the others go on.
+        let migration = "alter table work add y int default 2";
+        thread::scope(|scope| {
+            let first = scope.spawn(|| commit_while_cut(cluster, a, &[b, c], migration));
+            cluster.eventually(seconds(60), "a is cut off", |_| {
+                let members = b.status()?.members;
+                ensure!(members.iter().any(|it| it.reach == Reach::Down));
+                Ok(())
+            })?;
+            b.application_sql(migration)?;
+            cluster.net.heal()?;
+            ensure!(
+                first.join().expect("it does not panic").is_err(),
+                "both have committed"
+            );
+            Ok(())
+        })?;
+        await_rows(cluster, "(1,0,1,2)")?;
+        ensure_resynchronised(cluster, [0, 0, 0])
+    })
 }
 
 #[test]
@@ -210,6 +257,7 @@ fn a_relayed_late_change_that_fails_resynchronises_only_the_nodes_that_ran_it() 
         cluster.await_schema_on(a, &[c])?;
         a.kill9_agent()?;
         a.kill9_postmaster()?;
+        overrule_author(cluster, b)?;
         b.application_sql(
             "alter table work add x text default 'b'; insert into work values (1, 0)",
         )?;
@@ -247,6 +295,7 @@ fn a_change_waits_for_that_of_a_node_that_is_back() -> Result<()> {
             "insert into gate values (1); alter table work add x int",
         )?;
         a.application_sql("insert into work values (1, 2, 3)")?;
+        overrule_author(cluster, c)?;
         c.application_sql("create index on work (size)")?;
         thread::scope(|scope| {
             for node in [b, c] {

@@ -58,6 +58,8 @@ pub struct Machine {
     pub is_closed: Cell<bool>,
     pub stored: [RefCell<(StoredVote, Option<Floor>)>; HOMES_MAX],
     pub site: u64,
+    /// It knows so many machines as members. The others join later.
+    pub known: Cell<usize>,
     /// Its own idea of `writes.site_failover`.
     pub is_manual: Cell<bool>,
     /// It never has a server.
@@ -392,7 +394,9 @@ impl HomeLeaseHost for Agent {
     }
 
     fn voters(&self) -> Vec<NodeId> {
-        let mut voters: Vec<NodeId> = (0..self.world.machines.len()).map(id).collect();
+        let mut voters: Vec<NodeId> = (0..self.world.machines[self.machine].known.get())
+            .map(id)
+            .collect();
         voters.sort_by_key(|it| !self.is_preferred(*it));
         voters
     }
@@ -520,13 +524,13 @@ impl HomeLeaseHost for Agent {
             if phase != Phase::Closed {
                 server.answered.insert(connection, (term, now));
             }
-            if let Some((_, from)) = before {
-                server.leases[key].grant(voter, from, millis(length));
-            }
+            let counts = before
+                .is_some_and(|(_, from)| server.leases[key].grant(voter, from, millis(length)));
             Renewal {
                 phase,
                 has_majority: server.leases[key].has_majority(now),
                 granted: before.is_some(),
+                counts,
             }
         };
         let renewal = self.world.query((self.machine, number(home)), query).await;

@@ -70,6 +70,7 @@ impl Story {
             writes: Cell::default(),
             changed_in: Cell::default(),
             site,
+            known: Cell::new(count),
             is_manual: Cell::default(),
             is_witness,
             commits_alone: Cell::default(),

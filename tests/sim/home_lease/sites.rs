@@ -183,3 +183,45 @@ fn the_agent_and_the_module_number_a_site_alike() {
     assert_eq!(SiteId::of("São Paulo").0, number);
     assert_ne!(number, super::lease::MESH);
 }
+
+/// The home never learns of the joins, because its agent is down. In the second story the machine 1 goes on renewing its lease.
+#[test]
+fn a_join_makes_no_second_writer() -> Result<(), String> {
+    for seed in 0..10 {
+        for (layout, is_manual, loyal) in [(&[0, 1, 9, 0][..], true, 0), (&[0; 5], false, 1)] {
+            let mut story = sites(seed, layout, is_manual);
+            let world = Rc::clone(&story.world);
+            let joiners = 3..layout.len();
+            joiners.clone().for_each(|it| world.stop_agent(it, false));
+            world.machines.iter().for_each(|it| it.known.set(3));
+            story.run(20_000)?;
+            assert_eq!(story.writers(0), [0]);
+            let others = loyal + 1..layout.len();
+            world
+                .cuts
+                .borrow_mut()
+                .extend(others.flat_map(|it| [(0, it), (it, 0)]));
+            world.stop_agent(0, false);
+            world.machines[1..]
+                .iter()
+                .for_each(|it| it.known.set(layout.len()));
+            joiners.for_each(|it| world.start_agent(it));
+            story.run(30_000)?;
+            assert_eq!(story.writers(0), [0]);
+
+            // A home that knows them counts them, and they can replace it.
+            world.machines[0].known.set(layout.len());
+            story.heal();
+            story.run(20_000)?;
+            for lost in 0..=loyal {
+                world.stop_agent(lost, false);
+                story.cut_power(lost);
+            }
+            story.homes[0].acknowledged.fill(0);
+            story.run(30_000)?;
+            assert_eq!(story.places()[0], Some(0), "{:?}", story.trace);
+            story.world.executor.kill(|_| true);
+        }
+    }
+    Ok(())
+}

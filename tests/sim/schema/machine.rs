@@ -10,7 +10,7 @@ use pgaa_core::schema::lease::claim::{
     FoundLease, LeaseAction, LeaseClaim, LeaseObservation, LeaseVoters,
 };
 use pgaa_core::schema::lease::voter::{Granted, Voter, VoterContext};
-use pgaa_core::schema::lease::{RequestKind, SchemaRequest, SchemaResponse, Term};
+use pgaa_core::schema::lease::{Announcement, RequestKind, SchemaRequest, SchemaResponse, Term};
 use pgaa_core::time::Mono;
 use rand::RngExt;
 use std::collections::{BTreeMap, BTreeSet};
@@ -66,6 +66,8 @@ pub struct Disk {
 enum Stage {
     Waits,
     Uses(Term),
+    /// It waits until a majority has stored this.
+    Announces(Announcement),
     Commits(Term),
 }
 
@@ -77,6 +79,8 @@ struct Transaction {
     next: Mono,
     /// How long it takes.
     takes: u64,
+    /// The members that have stored its announcement.
+    known_to: BTreeSet<NodeId>,
 }
 
 pub struct Machine {
@@ -163,6 +167,7 @@ impl Machine {
             stage: Stage::Waits,
             next: Mono(turn.now.0 + 30_000),
             takes,
+            known_to: BTreeSet::new(),
         });
         turn.shared.begun += 1;
         self.go_on(turn);
@@ -236,7 +241,12 @@ impl Machine {
     }
 
     fn serve(&mut self, turn: &mut Turn<'_, Machine>) {
-        let mut left = Vec::new();
+        let (mut left, mut announced) = (Vec::new(), None);
+        let mut users = self
+            .transactions
+            .iter()
+            .filter(|t| t.stage != Stage::Waits)
+            .count();
         for mut transaction in std::mem::take(&mut self.transactions) {
             let due = transaction.next <= turn.now;
             match transaction.stage {
@@ -244,16 +254,30 @@ impl Machine {
                     transaction.stage = Stage::Uses(self.disk.last);
                     transaction.next = Mono(turn.now.0 + transaction.takes);
                     self.used = true;
+                    users += 1;
                 }
                 Stage::Waits if due => {
                     turn.shared.refused += 1;
                     continue;
                 }
                 Stage::Uses(term) if due => {
-                    if !self.valid(turn.now) || term != self.disk.last {
-                        turn.shared.failed += 1;
-                        continue;
-                    }
+                    // Each transaction has numbered its change.
+                    let committed = self.disk.changes[turn.machine];
+                    transaction.stage = Stage::Announces(Announcement {
+                        term,
+                        change: (committed + users) as u64,
+                        is_concurrent: users > 1,
+                    });
+                }
+                Stage::Announces(Announcement { term, .. })
+                    if !self.valid(turn.now) || term != self.disk.last =>
+                {
+                    turn.shared.failed += 1;
+                    continue;
+                }
+                Stage::Announces(Announcement { term, .. })
+                    if 2 * transaction.known_to.len() > turn.shared.count =>
+                {
                     let takes = if turn.rng.random_bool(0.05) {
                         turn.rng.random_range(0..COMMIT_MS)
                     } else {
@@ -262,16 +286,36 @@ impl Machine {
                     transaction.stage = Stage::Commits(term);
                     transaction.next = Mono(turn.now.0 + takes);
                 }
+                Stage::Announces(announcement) if due => {
+                    announced = announced.max(Some(announcement));
+                    transaction.next = Mono(turn.now.0 + PULL_MS);
+                }
                 Stage::Commits(term) if due => {
                     turn.shared.commit(turn.machine, term, turn.now);
                     self.write(turn, Entry::Change(term, self.disk.changes));
                     continue;
                 }
-                Stage::Waits | Stage::Uses(_) | Stage::Commits(_) => {}
+                Stage::Waits | Stage::Uses(_) | Stage::Announces(_) | Stage::Commits(_) => {}
             }
             left.push(transaction);
         }
         self.transactions.append(&mut left);
+        if let Some(announcement) = announced.filter(|_| turn.now >= self.away) {
+            let ask = self.with_circle(turn, |_, circle, _| circle.announce(announcement));
+            self.ask(turn, &ask);
+        }
+    }
+
+    fn note_answer(&mut self, from: NodeId, asked: (Term, Mono), answer: SchemaResponse) {
+        for transaction in &mut self.transactions {
+            if let (Stage::Announces(own), None) = (transaction.stage, answer.denial)
+                && asked.0 == own.term
+                && answer.announcement >= Some(own)
+            {
+                transaction.known_to.insert(from);
+            }
+        }
+        self.claim.note_answered(from, asked, answer);
     }
 
     fn write(&mut self, turn: &mut Turn<'_, Machine>, entry: Entry) {
@@ -340,13 +384,20 @@ impl Machine {
             waiting: self.waiting() > 0,
             used: self.used || self.uses(),
             marks: self.disk.marks.clone(),
+            changes: (0..)
+                .map(id)
+                .zip(self.disk.changes.map(|it| it as u64))
+                .collect(),
         };
+        let others = (0..turn.shared.count).filter(|it| *it != turn.machine);
+        let followed = others.map(|it| (id(it), Ordinal(it as u16 + 1))).collect();
         let members = (0..turn.shared.count).map(id).collect();
         let clock = self.disk.clock(turn.now);
         let circle = LeaseVoters {
             ordinal: Ordinal(turn.machine as u16 + 1),
             members: &members,
             without: &BTreeSet::new(),
+            followed: &followed,
             reachable: &reachable,
             newest: self.voter.granted().term,
             awaited: self.voter.is_awaited(id(turn.machine), clock),
@@ -381,7 +432,7 @@ impl Machine {
                     turn.shared.valid.remove(&turn.machine);
                     let before = self.transactions.len();
                     self.transactions
-                        .retain(|t| !matches!(t.stage, Stage::Uses(_)));
+                        .retain(|t| !matches!(t.stage, Stage::Uses(_) | Stage::Announces(_)));
                     turn.shared.cut += before - self.transactions.len();
                 }
                 self.fence = Some((term, Mono(turn.now.0 + FENCE_MS)));
@@ -398,9 +449,8 @@ impl Machine {
             term,
             until: self.disk.true_time(until),
         };
-        let reachable = turn.shared.reachable(turn.machine, turn.links);
         turn.shared
-            .open(turn.machine, valid, turn.now, (&self.disk.logs, &reachable));
+            .open(turn.machine, valid, turn.now, &self.disk.logs);
         self.serve(turn);
     }
 
@@ -409,8 +459,7 @@ impl Machine {
         for member in 0..turn.shared.count {
             if member == turn.machine {
                 let answer = self.vote(turn, id(member), ask);
-                self.claim
-                    .note_answered(id(member), (ask.term, clock), answer);
+                self.note_answer(id(member), (ask.term, clock), answer);
             } else {
                 turn.send(address(member), Message::Ask(ask.clone(), clock));
             }
@@ -500,7 +549,7 @@ impl Program for Machine {
                 }
             }
             Message::Answer(asked, answer) if agent => {
-                self.claim.note_answered(id(sender), asked, answer);
+                self.note_answer(id(sender), asked, answer);
             }
             Message::Ask(..) | Message::Answer(..) => {}
             Message::Log(at, entries) => self.follow(turn, sender, at, &entries),

@@ -1,6 +1,6 @@
 //! The schema lease in virtual time: lossy lines, partitions, crashes, agents that restart, clocks that
 //! run at different speeds, and joiners. At most one node may change the schema, no transaction commits
-//! under a lost lease, nobody starts before the changes of all reachable nodes have arrived, all apply them
+//! under a lost lease, nobody starts before all earlier changes have arrived, all apply them
 //! in one order, and nobody starves.
 
 mod machine;
@@ -150,7 +150,6 @@ fn play(seed: u64, traced: bool) -> Run {
         ("ended because the lease was lost", shared.cut as u64),
         ("leases", shared.leases),
         ("applied in order", shared.in_order),
-        ("applied late, because the author was cut off", shared.late),
         ("joins", joined),
     ]);
     Run {

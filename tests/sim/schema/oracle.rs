@@ -26,11 +26,8 @@ pub struct Oracle {
     pub newest: Term,
     /// How many changes were committed under each lease.
     pub changes: BTreeMap<Term, usize>,
-    /// Each lease with the earlier ones whose changes it lacked, because their holders could not be reached.
-    pub overtaken: BTreeSet<(Term, Term)>,
-    /// How often a change of another machine was applied: before all of later leases, and behind one.
+    /// How often a change of another machine was applied.
     pub in_order: u64,
-    pub late: u64,
     pub wrong: Option<String>,
     pub begun: u64,
     pub refused: u64,
@@ -55,13 +52,7 @@ impl Oracle {
     }
 
     /// Transactions of a machine may use a lease.
-    pub fn open(
-        &mut self,
-        machine: usize,
-        valid: Valid,
-        now: Mono,
-        (logs, reachable): (&[Vec<Entry>], &BTreeMap<NodeId, Ordinal>),
-    ) {
+    pub fn open(&mut self, machine: usize, valid: Valid, now: Mono, logs: &[Vec<Entry>]) {
         let others = self.valid.iter().filter(|(other, _)| **other != machine);
         let clash = others.clone().find(|(_, theirs)| theirs.until > now);
         if let Some((other, theirs)) = clash {
@@ -74,7 +65,7 @@ impl Oracle {
         if valid.term > self.newest {
             self.leases += 1;
             self.newest = valid.term;
-            self.arrived(machine, valid.term, now, (logs, reachable));
+            self.arrived(machine, valid.term, now, logs);
         } else if valid.term < self.newest {
             self.complain(
                 now,
@@ -84,42 +75,26 @@ impl Oracle {
         self.valid.insert(machine, valid);
     }
 
-    /// Everything that was changed before must be where the schema changes next, but for what a holder
-    /// has that can't be reached.
-    fn arrived(
-        &mut self,
-        machine: usize,
-        term: Term,
-        now: Mono,
-        (logs, reachable): (&[Vec<Entry>], &BTreeMap<NodeId, Ordinal>),
-    ) {
+    /// Everything that was changed before must be where the schema changes next.
+    fn arrived(&mut self, machine: usize, term: Term, now: Mono, logs: &[Vec<Entry>]) {
         let here = count_changes(logs.iter().flatten());
-        let mut lacking = self.changes.clone();
-        lacking.retain(|of, count| here.get(of) < Some(count));
-        for of in lacking.into_keys() {
-            if reachable.values().any(|holder| *holder == of.holder()) {
-                self.complain(
-                    now,
-                    format!("{machine} began {term} without changes of {of}"),
-                );
-            }
-            self.overtaken.insert((term, of));
+        if let Some((of, _)) = self
+            .changes
+            .iter()
+            .find(|(of, count)| here.get(of) < Some(count))
+        {
+            self.complain(
+                now,
+                format!("{machine} began {term} without changes of {of}"),
+            );
         }
     }
 
-    /// A machine applies a change of another one. All apply them in the order of the leases, unless the author was cut
-    /// off before it had sent the change.
+    /// A machine applies a change of another one. All apply them in the order of the leases.
     pub fn apply(&mut self, machine: usize, term: Term, now: Mono, logs: &[Vec<Entry>]) {
+        self.in_order += 1;
         let later = count_changes(logs.iter().flatten()).split_off(&Term(term.0 + 1));
-        if later.is_empty() {
-            self.in_order += 1
-        } else {
-            self.late += 1
-        }
-        if let Some(first) = later
-            .keys()
-            .find(|of| !self.overtaken.contains(&(**of, term)))
-        {
+        if let Some(first) = later.keys().next() {
             self.complain(
                 now,
                 format!("{machine} applied a change of {first} before one of {term}"),

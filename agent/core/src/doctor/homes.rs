@@ -8,8 +8,6 @@ use crate::status::HomeReport;
 /// The facts about the database's roles and privileges that concern `writes.site_roles`.
 #[derive(Debug, Clone, Default)]
 pub struct HomeFacts {
-    /// The listed roles that don't exist.
-    pub missing_roles: Vec<String>,
     /// The roles that belong to several homes, each with the settings that name those homes.
     pub shared_roles: Vec<(String, String)>,
     /// The tables that the roles of several sites can write.
@@ -35,15 +33,6 @@ pub(super) fn check_homes(home: &HomeReport, facts: &HomeFacts) -> Vec<CheckLine
             Health::Critical,
             format!("the role {role} belongs to {homes}, so it can write nowhere"),
             "revoke one of its memberships",
-        );
-    }
-    if !facts.missing_roles.is_empty() {
-        check.warn(
-            format!(
-                "these roles of writes.site_roles don't exist: {}",
-                list_some(&facts.missing_roles)
-            ),
-            "create them, or correct writes.site_roles",
         );
     }
     if !facts.shared_tables.is_empty() {

@@ -86,6 +86,7 @@ pub enum FindingCode {
     RestartPending,
     RestartUnsafe,
     RestoreFailed,
+    RoleMissing,
     RolePending,
     RolledBack,
     RowNotRepaired,

@@ -14,6 +14,8 @@ pub struct ServerFacts {
     pub version_num: u32,
     /// The database's encoding, collation and character type: "UTF8, C.UTF-8, C.UTF-8".
     pub locale: String,
+    /// The name of the bootstrap superuser, which doesn't replicate. Empty if a member's agent doesn't tell.
+    pub superuser: String,
     /// The version of the collation that the operating system gives; empty where it has none.
     pub collation_version: String,
     /// The version by which the database's indexes on text were built, where it keeps one; of
@@ -350,6 +352,15 @@ fn check_source_compatible(
                 own.locale, theirs.locale
             ),
             "create the database with the same encoding and locale",
+        );
+    }
+    if !theirs.superuser.is_empty() && own.superuser != theirs.superuser {
+        problem(
+            format!(
+                "the superuser here is {}, on {name} {}",
+                own.superuser, theirs.superuser
+            ),
+            "set postgres.superuser to the same name, and create the server with that superuser",
         );
     }
     let recorded = &theirs.collation_recorded;

@@ -208,6 +208,8 @@ pub struct RoleFacts {
     pub changed: bool,
     /// The roles that can't be applied here, and why: "name (reason)".
     pub problems: Vec<String>,
+    /// The names in `[writes]` that no role has: "name (setting)".
+    pub missing: Vec<String>,
 }
 
 /// A setting that is not what the mesh needs.

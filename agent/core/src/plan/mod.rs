@@ -171,6 +171,8 @@ pub fn make_plan(inputs: &Inputs<'_>) -> Plan {
     }
     plan.findings
         .extend(roles::role_finding(&postgres.roles.problems));
+    plan.findings
+        .extend(roles::missing_finding(&postgres.roles));
     plan_closed_gate(inputs, postgres, &mut plan);
     if let Some(view) = View::of(inputs) {
         plan_for_member(&view, &mut plan);

@@ -5,6 +5,7 @@
 use crate::cluster::lifecycle::Stage;
 use crate::cluster::state::NodeState;
 use crate::finding::{Finding, FindingCode, Health, Subject};
+use crate::observed::RoleFacts;
 use crate::plan::Inputs;
 use crate::text::abbreviate_names;
 use crate::time::Mono;
@@ -50,6 +51,22 @@ pub fn role_finding(problems: &[String]) -> Option<Finding> {
         ),
         command: "correct the cause on this node, for example with REASSIGN OWNED and DROP OWNED"
             .to_owned(),
+        subject: Subject::default(),
+    })
+}
+
+/// Names the listed roles that don't exist. If one is misspelt, the intended role has no home.
+#[must_use]
+pub fn missing_finding(roles: &RoleFacts) -> Option<Finding> {
+    let count = u64::try_from(roles.missing.len()).unwrap_or(u64::MAX);
+    (roles.travel && count > 0).then(|| Finding {
+        severity: Health::Degraded,
+        code: FindingCode::RoleMissing.into(),
+        text: format!(
+            "these roles should have a home, but don't exist: {}",
+            abbreviate_names(&roles.missing, count, NAMED_MAX)
+        ),
+        command: "create them, or correct the list with pgaa-agent config set".to_owned(),
         subject: Subject::default(),
     })
 }

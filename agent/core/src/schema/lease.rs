@@ -4,6 +4,7 @@
 //! asks, renews and gives back. Durations count on each node's own clock; no two clocks are compared.
 //! Must not know how messages travel, nor how transactions are kept from using the lease.
 
+mod arrival;
 pub mod claim;
 pub mod voter;
 
@@ -59,6 +60,19 @@ impl fmt::Display for Term {
     }
 }
 
+/// A holder's notice that a transaction is about to commit. It does so only when a majority has stored this.
+///
+/// The greatest one covers all earlier ones: their commits precede its own, or its holder has waited for them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Announcement {
+    /// The lease's term.
+    pub term: Term,
+    /// The number of the holder's newest schema change.
+    pub change: u64,
+    /// Do several transactions use the lease? They may commit in any order, so only its end mark shows that all have arrived.
+    pub is_concurrent: bool,
+}
+
 /// The operation on the lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RequestKind {
@@ -93,6 +107,8 @@ pub struct SchemaRequest {
     pub last: Term,
     /// The members that it knows, whether it counts them or not.
     pub known: BTreeSet<NodeId>,
+    /// Store this with the grant.
+    pub announcement: Option<Announcement>,
 }
 
 /// Why a member does not grant the lease.
@@ -125,6 +141,8 @@ pub struct SchemaResponse {
     pub leases: BTreeSet<Term>,
     /// Does another node wait for the lease, or for its end?
     pub awaited: bool,
+    /// The greatest one that the member has stored.
+    pub announcement: Option<Announcement>,
 }
 
 /// The members whose majority gives the lease: all that have finished joining. Where a record doesn't

@@ -141,7 +141,7 @@ async fn check_writes(
     Ok(notes)
 }
 
-/// Refuses settings in which a role belongs to two homes. Returns a note for each site without a server, because its name may be misspelt.
+/// Refuses settings in which a role belongs to two homes. Returns a note for each site without a server and each missing role, because its name may be misspelt.
 async fn check_site_roles(
     node: &ConfigContext,
     roster: &Roster,
@@ -169,7 +169,13 @@ async fn check_site_roles(
             "\nNo server has node.site = {site:?}, so another site's server takes the writes of its roles."
         )
     };
-    Ok(next.site_roles.keys().filter(is_empty).map(note).collect())
+    let mut notes: String = next.site_roles.keys().filter(is_empty).map(note).collect();
+    if !node.settings.policy.is_witness {
+        for role in node.for_failover.postgres.home.missing_roles(next).await? {
+            notes += &format!("\nNo role is named {role}. Create it, or correct the name.");
+        }
+    }
+    Ok(notes)
 }
 
 /// Can a member in this state answer a fence request soon? An agent that has just restarted is ready in a moment.

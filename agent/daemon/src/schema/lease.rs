@@ -4,6 +4,7 @@
 //! At rest it waits for its session to end and costs nothing. After an error it starts over by what
 //! the database shows.
 
+use super::announce::announce_commits;
 use super::order::{catch_up, is_absent};
 use super::report::in_words;
 use crate::state::context::SchemaContext;
@@ -25,7 +26,7 @@ use pgaa_postgres::LeaseListener;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
 
 /// The delay before the next attempt after an error.
@@ -87,11 +88,16 @@ async fn serve_stage(node: &Arc<SchemaContext>, joins: &mut bool) -> anyhow::Res
     *joins = !replicated;
     let mut keeper = LeaseKeeper::start(node).await?;
     node.schema.votes.set_able(keeper.claim.is_settled());
-    loop {
-        tokio::select! {
-            turned = keeper.run_once(), if replicated => turned?,
-            changed = stage.changed() => return Ok(changed?),
+    let announcing = announce_commits(node, keeper.held.subscribe());
+    let keeping = async {
+        loop {
+            keeper.run_once().await?;
         }
+    };
+    tokio::select! {
+        failed = keeping, if replicated => failed,
+        Err(error) = announcing => Err(error),
+        changed = stage.changed() => Ok(changed?),
     }
 }
 
@@ -100,6 +106,7 @@ struct LeaseKeeper<'a> {
     claim: LeaseClaim,
     observation: LeaseObservation,
     uses: i64,
+    held: watch::Sender<Option<Term>>,
     /// The last lease that transactions could use.
     opened: Term,
     /// See [`catch_up`].
@@ -110,35 +117,39 @@ struct LeaseKeeper<'a> {
 }
 
 /// The member data that the claim needs.
-struct ClaimContext {
+pub(super) struct ClaimContext {
     ordinal: Ordinal,
     members: BTreeSet<NodeId>,
     without: BTreeSet<NodeId>,
+    followed: BTreeMap<NodeId, Ordinal>,
     reachable: BTreeMap<NodeId, Ordinal>,
 }
 
 impl ClaimContext {
-    fn of(node: &SchemaContext) -> ClaimContext {
+    pub(super) fn of(node: &SchemaContext) -> ClaimContext {
         let mut members = voting_members(node);
         members.insert(node.id());
         let ordinals = node
             .cluster
             .with_roster(|roster| followed_members(roster, node.id()));
-        let mut reachable = ordinals.unwrap_or_default();
+        let followed = ordinals.unwrap_or_default();
+        let mut reachable = followed.clone();
         reachable.retain(|member, _| !is_absent(node, *member));
         ClaimContext {
             ordinal: node.cluster.lifecycle().ordinal.unwrap_or(Ordinal(0)),
             members,
             without: waived_members(node),
+            followed,
             reachable,
         }
     }
 
-    fn participants(&self, me: NodeId, voter: &Voter, now: Mono) -> LeaseVoters<'_> {
+    pub(super) fn participants(&self, me: NodeId, voter: &Voter, now: Mono) -> LeaseVoters<'_> {
         LeaseVoters {
             ordinal: self.ordinal,
             members: &self.members,
             without: &self.without,
+            followed: &self.followed,
             reachable: &self.reachable,
             newest: voter.granted().term,
             awaited: voter.is_awaited(me, now),
@@ -162,6 +173,7 @@ impl<'a> LeaseKeeper<'a> {
             claim: LeaseClaim::start(observation.last, open, now),
             observation: LeaseObservation::default(),
             uses: observation.uses,
+            held: watch::Sender::new(None),
             opened: observation.last,
             missed: None,
             bell: None,
@@ -185,6 +197,7 @@ impl<'a> LeaseKeeper<'a> {
             voter.note_last(self.claim.last());
             (participants, deeds)
         });
+        self.held.send_replace(self.claim.held_term());
         let ended = deeds
             .iter()
             .any(|action| matches!(action, LeaseAction::End { .. }));
@@ -192,6 +205,7 @@ impl<'a> LeaseKeeper<'a> {
             self.perform(action, &participants).await?;
         }
         self.node.schema.votes.set_able(self.claim.is_settled());
+        self.held.send_replace(self.claim.held_term());
         self.publish_state().await?;
         let now = self.node.clocks.mono();
         let wake = self.claim.next_wake(&self.observation, &participants, now);
@@ -208,7 +222,7 @@ impl<'a> LeaseKeeper<'a> {
     }
 
     async fn observe(&mut self, around: &ClaimContext) -> anyhow::Result<()> {
-        let holders: Vec<Ordinal> = around.reachable.values().copied().collect();
+        let holders: Vec<Ordinal> = around.followed.values().copied().collect();
         let observation = self
             .node
             .postgres
@@ -222,6 +236,7 @@ impl<'a> LeaseKeeper<'a> {
             waiting: observation.waiting,
             used: observation.used || observation.uses != self.uses,
             marks: observation.marks,
+            changes: observation.changes,
         };
         self.uses = observation.uses;
         Ok(())
@@ -346,7 +361,7 @@ impl<'a> LeaseKeeper<'a> {
     }
 }
 
-async fn vote_of(
+pub(super) async fn vote_of(
     node: &Arc<SchemaContext>,
     member: NodeId,
     request: &SchemaRequest,

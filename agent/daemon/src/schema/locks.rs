@@ -1,12 +1,12 @@
 //! Ends sessions on this node that hold up a schema change of another node for too long. All later changes of
 //! that node wait behind it. PostgreSQL does the same on standbys (`max_standby_streaming_delay`).
 
+use crate::local::blockers::end_blockers;
 use crate::state::context::SchemaContext;
 use anyhow::Result;
 use log::warn;
-use pgaa_base::events::EventKind;
 use pgaa_core::conflicts::stuck::{StuckEdge, StuckEdges};
-use pgaa_postgres::ddl::lock_holders::LockHolder;
+use pgaa_postgres::LockHolder;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -27,7 +27,7 @@ pub async fn run(node: Arc<SchemaContext>) {
 }
 
 async fn check_lock_holders(node: &SchemaContext) -> Result<()> {
-    let holders = node.postgres.ddl.lock_holders().await?;
+    let holders = node.agent.postgres.replication.lock_holders(false).await?;
     let edges = node.conflicts.stuck().clone();
     for (subscription, edge) in edges.iter().filter(|(_, edge)| edge.waits_for_lock()) {
         let of_edge = |holder: &&LockHolder| holder.subscription == subscription;
@@ -56,16 +56,9 @@ async fn end_holders(
     if node.clocks.mono().since(edge.since) < limit {
         return Ok(());
     }
-    for holder in holders.iter().filter(|holder| holder.can_end) {
-        if !node.postgres.ddl.end_lock_holder(holder).await? {
-            continue;
-        }
-        let text = format!(
-            "a transaction was ended because it had held up a schema change or TRUNCATE of another node for {} s: {}",
-            limit.as_secs(),
-            holder.in_words()
-        );
-        node.record_event(EventKind::TransactionEnded, text);
-    }
-    Ok(())
+    let blocked = format!(
+        "a schema change or TRUNCATE of another node for {} s",
+        limit.as_secs()
+    );
+    end_blockers(node, holders, &blocked).await.map(drop)
 }

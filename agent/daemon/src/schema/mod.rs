@@ -1,5 +1,6 @@
 //! Changes of the schema, which travel between the nodes.
 
+mod announce;
 mod blocks;
 pub mod failed_statement;
 pub mod history;

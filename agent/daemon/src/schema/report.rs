@@ -184,6 +184,13 @@ pub fn in_words(obstacle: &LeaseObstacle, roster: &Roster) -> String {
                 names.first().map_or("", String::as_str)
             )
         }
+        LeaseObstacle::Unsent(author) => {
+            let name = roster.name_of(*author);
+            format!(
+                "{name} can't be reached, and may have committed a schema change that no other node has; start it, \
+                 remove it, or risk its resynchronisation: pgaa-agent schema allow-without {name}"
+            )
+        }
         LeaseObstacle::Behind(author) => {
             let name = roster.name_of(*author);
             format!(

@@ -3,7 +3,7 @@
 use crate::apply::lock_policy;
 use crate::pg::tree::Tree;
 use crate::session::{
-    analyze, confine, home, large_objects, mesh_locks, notify, scaffolding, statement,
+    analyze, confine, home, large_objects, mesh_locks, notify, roles, scaffolding, statement,
 };
 use pgrx::pg_sys;
 use pgrx::pg_sys::NodeTag::{
@@ -60,7 +60,7 @@ unsafe extern "C-unwind" fn utility_hook(
     confine::statements::check_statement(tree);
     scaffolding::guard::check_statement(tree);
     mesh_locks::before_statement(tree);
-    let shared_roles = home::roles::count_shared_roles(tree);
+    let may_change_homes = home::roles::note_homes(tree);
     // SAFETY: the same. After an error the rollback removes the statement from the stack.
     let entered = unsafe { statement::stack::enter_statement(planned, text, context) };
     let tag = tree.tag();
@@ -85,9 +85,10 @@ unsafe extern "C-unwind" fn utility_hook(
         lock_policy::limit_lock_waits(tag, || home::with_home_hint(next));
     }
     statement::stack::leave_statement(entered);
-    if shared_roles >= 0 {
-        home::roles::refuse_second_home(shared_roles);
+    if may_change_homes {
+        home::roles::check_homes();
     }
+    roles::note_statement(tree);
     if is_top_level {
         crate::session::copies::note_top_level(None);
     }

@@ -82,3 +82,12 @@ pub fn on_invalidation(callback: extern "C-unwind" fn(pg_sys::Datum, pg_sys::Oid
     // SAFETY: the callback takes no argument, and the library is never unloaded.
     unsafe { pg_sys::CacheRegisterRelcacheCallback(Some(callback), 0.into()) }
 }
+
+/// The callback runs when a role, a membership or a database's owner may have changed.
+pub fn on_role_change(callback: extern "C-unwind" fn(pg_sys::Datum, c_int, u32)) {
+    use pg_sys::SysCacheIdentifier::{AUTHMEMROLEMEM, AUTHOID, DATABASEOID};
+    for cache in [AUTHOID, AUTHMEMROLEMEM, DATABASEOID] {
+        // SAFETY: the callback takes no argument, and the library is never unloaded.
+        unsafe { pg_sys::CacheRegisterSyscacheCallback(cache as c_int, Some(callback), 0.into()) }
+    }
+}

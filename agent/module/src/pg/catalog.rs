@@ -1,7 +1,8 @@
 //! Catalog lookups.
 
 use pgrx::pg_sys::{self, Datum, Oid, SysCacheIdentifier};
-use std::ffi::{CStr, c_int};
+use std::collections::BTreeSet;
+use std::ffi::{CStr, CString, c_int};
 use std::ops::Deref;
 
 /// A pinned entry of the system cache.
@@ -297,4 +298,30 @@ pub fn try_lock_relation(relation: Oid, lock: u32) -> bool {
 pub fn column_number(table: Oid, column: &CStr) -> i16 {
     // SAFETY: a catalog lookup, which only reads the name.
     unsafe { pg_sys::get_attnum(table, column.as_ptr()) }
+}
+
+/// The names of these roles, and of all that they may be members of, directly or not.
+pub fn names_with_groups(roles: &[Oid]) -> BTreeSet<CString> {
+    let (mut seen, mut open) = (BTreeSet::new(), roles.to_vec());
+    open.push(pg_sys::ROLE_PG_DATABASE_OWNER.into());
+    let mut names = BTreeSet::new();
+    while let Some(role) = open.pop() {
+        if !seen.insert(role.to_u32()) {
+            continue;
+        }
+        let cache = SysCacheIdentifier::AUTHMEMMEMROLE.cast_signed();
+        // SAFETY: the first key of this cache is the member. The list is read before it is released.
+        unsafe {
+            names.extend(
+                super::optional_str(pg_sys::GetUserNameFromId(role, true)).map(CStr::to_owned),
+            );
+            let list = pg_sys::SearchSysCacheList(cache, 1, role.into(), 0.into(), 0.into());
+            for entry in (*list).members.as_slice((*list).n_members as usize) {
+                let membership = pg_sys::GETSTRUCT!(&raw mut (**entry).tuple).get();
+                open.push((*membership.cast::<pg_sys::FormData_pg_auth_members>()).roleid);
+            }
+            pg_sys::ReleaseCatCacheList(list);
+        }
+    }
+    names
 }

@@ -21,6 +21,7 @@ pub mod mesh_settings;
 pub mod notify;
 pub mod position;
 pub mod raw_text;
+pub mod roles;
 pub mod row_time;
 pub mod run_as;
 pub mod scaffolding;

@@ -40,6 +40,7 @@ impl Copier {
         let facts = ServerFacts {
             version_num: column::<i32>(sql.name, &row, "version_num")?.unsigned_abs(),
             locale: column(sql.name, &row, "locale")?,
+            superuser: column(sql.name, &row, "superuser")?,
             collation_version: column(sql.name, &row, "collation_version")?,
             database_bytes: column::<i64>(sql.name, &row, "database_bytes")?.unsigned_abs(),
             free_bytes: None,

@@ -6,10 +6,11 @@ use super::Ddl;
 use crate::OWN_SET;
 use crate::client::error::SqlError;
 use crate::client::purpose::Purpose;
-use crate::client::session::{Session, column, sql};
+use crate::client::session::{Session, column, scalar, sql};
 use pgaa_core::ids::{NodeId, Ordinal};
-use pgaa_core::schema::lease::Term;
+use pgaa_core::schema::lease::{Announcement, Term};
 use std::collections::BTreeMap;
+use tokio_postgres::types::Json;
 
 /// The lease's state in the database.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -22,6 +23,8 @@ pub struct LeaseObservation {
     pub uses: i64,
     /// The newest end mark of each node that was asked for.
     pub marks: BTreeMap<Ordinal, Term>,
+    /// The number of each node's newest change. Empty unless a transaction waits.
+    pub changes: BTreeMap<NodeId, u64>,
     /// The last lease of this node.
     pub last: Term,
     /// Where that one has no end mark: for how many microseconds it can still be used.
@@ -64,7 +67,9 @@ impl Ddl {
         let row = session.row(&sql, &[&holders]).await?;
         let marks: Vec<i64> = column(sql.name, &row, "marks")?;
         let marks = marks.into_iter().map(term_from_sql);
+        let Json(changes) = column(sql.name, &row, "changes")?;
         let observation = LeaseObservation {
+            changes,
             waiting: column(sql.name, &row, "waiting")?,
             used: column(sql.name, &row, "used")?,
             uses: column(sql.name, &row, "uses")?,
@@ -89,6 +94,37 @@ impl Ddl {
         let sql = sql!("schema_lease_open");
         let values: crate::client::session::Params<'_> = &[&term_to_sql(lease), &until_us];
         self.pool.pooled(Purpose::Lease).rows(&sql, values).await?;
+        Ok(())
+    }
+
+    /// The ticket of a transaction that waits to commit under the lease `term`, and what a majority must store for it.
+    pub async fn unannounced_commit(
+        &self,
+        term: Term,
+    ) -> Result<Option<(i64, Announcement)>, SqlError> {
+        let session = self.pool.take(Purpose::Lease).await?;
+        let sql = sql!("schema_commit_requested");
+        let Some(ticket) = scalar(sql.name, &session.row(&sql, &[]).await?)? else {
+            return Ok(None);
+        };
+        // Read after the ticket, so that it covers all transactions that have one up to that.
+        let sql = sql!("schema_commit_describe");
+        let row = session.row(&sql, &[]).await?;
+        let announcement = Announcement {
+            term,
+            change: column::<i64>(sql.name, &row, "change")?.unsigned_abs(),
+            is_concurrent: column(sql.name, &row, "is_concurrent")?,
+        };
+        Ok(Some((ticket, announcement)))
+    }
+
+    /// Lets the transactions with tickets up to this one commit.
+    pub async fn note_announced(&self, ticket: i64) -> Result<(), SqlError> {
+        let sql = sql!("schema_commit_announced");
+        self.pool
+            .pooled(Purpose::Lease)
+            .rows(&sql, &[&ticket])
+            .await?;
         Ok(())
     }
 

@@ -7,7 +7,6 @@ pub(super) mod changes;
 pub(super) mod failed_statement;
 pub(super) mod indexes;
 pub(super) mod lease;
-pub mod lock_holders;
 pub(super) mod order;
 mod partitions;
 pub(super) mod roles;

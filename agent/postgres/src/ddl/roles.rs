@@ -25,6 +25,7 @@ impl Ddl {
             travel: column(sql.name, &row, "travel")?,
             changed: column(sql.name, &row, "changed")?,
             problems: column(sql.name, &row, "problems")?,
+            missing: column(sql.name, &row, "missing")?,
         })
     }
 

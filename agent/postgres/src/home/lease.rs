@@ -176,6 +176,7 @@ impl HomeConnection {
                 phase: phase_from_sql(number),
                 has_majority: majority != 0,
                 granted: granted != 0,
+                counts: granted == 1,
             }),
             _ => Err(SourceError::Unexpected {
                 who: "the home's server",

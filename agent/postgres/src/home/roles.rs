@@ -26,6 +26,13 @@ impl Home {
         rows.iter().map(read).collect()
     }
 
+    /// The listed names that no role has, each with its setting.
+    pub async fn missing_roles(&self, writes: &WriteSettings) -> Result<Vec<String>, SqlError> {
+        let (sql, [of_mesh, of_sites]) = (sql!("missing_roles"), role_parameters(writes));
+        let session = self.pool.pooled(Purpose::Change);
+        scalar(sql.name, &session.row(&sql, &[&of_mesh, &of_sites]).await?)
+    }
+
     /// For `doctor`.
     pub async fn check_roles(&self, writes: &WriteSettings) -> Result<HomeFacts, SqlError> {
         if !writes.has_site_lease() {
@@ -34,13 +41,13 @@ impl Home {
         let lists = writes.site_roles.iter();
         let pairs = lists.flat_map(|(site, roles)| roles.iter().map(move |role| (site, role)));
         let (sites, roles): (Vec<_>, Vec<_>) = pairs.unzip();
-        let (missing, shared) = (sql!("missing_roles"), sql!("shared_tables"));
-        let session = || self.pool.pooled(Purpose::Long);
-        let tables = session()
+        let shared = sql!("shared_tables");
+        let tables = self
+            .pool
+            .pooled(Purpose::Long)
             .rows(&shared, &[&sites, &roles, &self.pool.excluded_schemas])
             .await?;
         Ok(HomeFacts {
-            missing_roles: scalar(missing.name, &session().row(&missing, &[&roles]).await?)?,
             shared_roles: self.shared_roles(writes).await?,
             shared_tables: tables
                 .iter()

@@ -4,6 +4,7 @@ pub(super) mod durability;
 pub(super) mod edges;
 mod flow;
 pub(super) mod heartbeat;
+pub(super) mod lock_holders;
 mod locks;
 pub(super) mod new_slots;
 pub(super) mod own_slots;

@@ -71,6 +71,7 @@ pub(super) const MIGRATIONS: &[Migration] = migrations![
     "0045_site_homes",
     "0046_upgraded_members",
     "0047_sequence_blocks",
+    "0048_announced_commits",
 ];
 
 #[cfg(test)]

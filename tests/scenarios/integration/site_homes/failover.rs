@@ -145,3 +145,61 @@ fn a_server_that_joins_takes_over_its_sites_home() -> Result<()> {
         await_answer(cluster, &[a, joiner], STATE, "97 103 96 104 100 100|7")
     })
 }
+
+#[test]
+fn a_server_that_joins_beside_a_home_that_is_cut_off_takes_no_writes() -> Result<()> {
+    play_with(
+        3,
+        "[writes]\nsite_failover = \"manual\"\n",
+        |cluster, servers| {
+            let (a, home, joiner) = (servers[0], servers[2], &cluster.nodes()[3]);
+            create_tables(cluster, servers)?;
+            cluster.net.isolate(home.name())?;
+            cluster.eventually(RECOVERY_MAX, "the home is missed", |_| {
+                a.tells("no_home", "of the site site2")
+            })?;
+            cluster.boot(&[joiner])?;
+            joiner.order(&["wait", "--for=ready", "--timeout=200s"])?;
+            sleep(2 * LEASE_MAX);
+            run_as(2, home, &transfer(1, 2, 1))?;
+            ensure_refused(run_as(2, joiner, &transfer(1, 2, 2)), "the site site2")?;
+
+            // Once the home counts it, it can take over.
+            cluster.net.heal()?;
+            cluster.await_assembly(RECOVERY_MAX)?;
+            await_answer(cluster, &[joiner], STATE, "99 101 100 100 100 100|1")?;
+            sleep(LEASE_MAX);
+            home.kill9_all()?;
+            await_writer(cluster, 2, joiner)
+        },
+    )
+}
+
+#[test]
+fn a_lock_of_another_site_holds_up_no_election() -> Result<()> {
+    play_with(
+        3,
+        "[durability]\ncopies = 2\nconfirm = \"stored\"\n",
+        |cluster, servers| {
+            let (a, b, c) = (servers[0], servers[1], servers[2]);
+            create_tables(cluster, servers)?;
+            let count = "update views set count = count + 10";
+            let idle = [session_of(1, b)?, session_of(2, c)?];
+            for session in &idle {
+                session.query(&format!("begin; {count}"))?;
+            }
+            run_as(0, a, &transfer(1, 2, 1))?;
+            a.kill9_all()?;
+            await_writer(cluster, 0, b)?;
+            ensure!(idle[0].query("commit").is_err(), "the blocker has survived");
+            idle[1].query("commit")?;
+            await_answer(cluster, &[b, c], STATE, "99 101 100 100 100 100|11")?;
+            let events = b.order(&["events"])?;
+            ensure!(
+                events.contains("held up the election of a home"),
+                "{events}"
+            );
+            Ok(())
+        },
+    )
+}

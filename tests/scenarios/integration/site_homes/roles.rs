@@ -157,6 +157,30 @@ fn a_role_gets_no_second_home() -> Result<()> {
             ensure_refused(a.sql(grant), "a role cannot have several homes")?;
         }
 
+        a.sql("create role middle in role app_site0; create role below in role middle")?;
+        for loss in [
+            "revoke app_site0 from member",
+            "alter group app_site0 drop user member",
+            "alter role app_site0 rename to other",
+            "drop role middle",
+        ] {
+            ensure_refused(a.sql(loss), "would lose its home")?;
+        }
+        a.sql("alter role below rename to lower; drop role lower, middle")?;
+
+        // A name can be listed before its role has it.
+        let said = set("writes.site_roles.site0+=successor")?;
+        ensure!(said.contains("No role is named successor"), "{said}");
+        cluster.eventually(RECOVERY_MAX, "status names it", |_| {
+            b.tells("role_missing", "successor (writes.site_roles.site0)")
+        })?;
+        a.sql("alter role member rename to successor; revoke app_site0 from successor")?;
+        await_writer(cluster, 0, a)?;
+        ensure_refused(
+            a.sql("grant app_site1 to successor"),
+            "a role cannot have several homes",
+        )?;
+
         // The homes of the mesh and of the sites are independent.
         set("writes.home_roles=worker")?;
         a.order(&["home", "move", "a"])?;

@@ -94,7 +94,9 @@ impl Answers {
     /// nothing that only the former home can provide.
     pub(super) fn overrule(&mut self, own: Electorate) {
         self.limit_to(own);
-        self.of.values_mut().for_each(|it| it.floor = None);
+        for answer in self.of.values_mut() {
+            (answer.floor, answer.is_newcomer) = (None, false);
+        }
     }
 
     pub(super) fn require_majority(
@@ -102,8 +104,12 @@ impl Answers {
         counts: impl Fn(&HomeResponse) -> bool,
     ) -> Result<(), Obstacle> {
         let counts = |voter| self.of.get(&voter).is_some_and(&counts);
+        // The home may or may not count each newcomer. A quorum that needs none of them is one in either case.
+        let has_had_home = self.of.values().any(|it| !it.is_newcomer);
+        let mut sites = self.sites.clone();
+        sites.retain(|voter, _| !(has_had_home && counts(*voter) && self.of[voter].is_newcomer));
         let mut electorates = self.electorates.iter().rev();
-        let lacking = electorates.find(|it| !it.has_quorum(&self.sites, counts));
+        let lacking = electorates.find(|it| !it.has_quorum(&sites, counts));
         match (self.other_mode, lacking) {
             (Some(member), _) => Err(Obstacle::OtherMode(member)),
             (None, Some(Electorate::Site(site))) => Err(Obstacle::NoQuorumIn(*site)),

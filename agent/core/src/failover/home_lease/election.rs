@@ -114,6 +114,7 @@ pub(super) async fn stand_for_election(
     if !votes.of.get(&host.me()).is_some_and(|own| own.granted) {
         return Err(Obstacle::NoMajority);
     }
+    host.voter(|voter| voter.stored.is_newcomer = false);
     let opened = open_term(host, (term, electorate), former, occasion).await;
     if opened.is_err() {
         host.enter(term, Phase::Closed, None).await;
@@ -159,7 +160,7 @@ async fn open_term(
         loop {
             let outcome = catch_up(host, me, &needed, own).await;
             if !matches!(outcome, Err(Obstacle::Behind { .. }))
-                || !is_replay_worthwhile(host, &needed).await
+                || !(host.end_blockers().await || is_replay_worthwhile(host, &needed).await)
             {
                 return outcome;
             }

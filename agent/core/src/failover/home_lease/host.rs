@@ -40,6 +40,8 @@ pub struct Renewal {
     pub has_majority: bool,
     /// Has this call replaced the voter's grant? The first of a connection doesn't.
     pub granted: bool,
+    /// Does the server count that grant? Not before its agent knows the voter as a member.
+    pub counts: bool,
 }
 
 /// How far a node has the changes of each member, in that member's WAL.
@@ -105,6 +107,8 @@ pub struct HomeResponse {
     /// The electorates of the member's earlier votes. It keeps them until it has seen the term of its last vote open, because until then an
     /// earlier term may still be the last one that has opened.
     pub earlier_electorates: BTreeSet<Electorate>,
+    /// No home has counted this member yet. The present one may not know that it has joined.
+    pub is_newcomer: bool,
 }
 
 impl HomeResponse {
@@ -247,6 +251,11 @@ pub trait HomeLeaseHost {
     async fn fence(&self) -> Option<(Lsn, String)>;
     /// Marks the commits of former homes that follow as late, and advances the local sequences to these values, or beyond them.
     async fn begin_term(&self, start: TermStart) -> Option<()>;
+
+    /// Ends the transactions whose locks block this node's streams. Returns whether there were any.
+    async fn end_blockers(&self) -> bool {
+        false
+    }
 
     /// Records that writes continue on this node without a fence of the former home, whose unsent commits may still arrive.
     fn note_unfenced(&self, _former: NodeId) {}

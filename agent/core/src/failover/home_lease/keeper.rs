@@ -78,6 +78,10 @@ async fn run_step(host: &impl HomeLeaseHost, memory: &mut KeeperState) -> bool {
     }
     depose_if_sick(host, vote, memory).await;
     let lease = host.describe(memory.named).await;
+    // This node has voted while its server didn't answer. The others would renew that server's earlier term for ever.
+    if let Some(earlier) = lease.filter(|it| it.term < vote.term && it.phase != Phase::Closed) {
+        host.enter(earlier.term, Phase::Closed, None).await;
+    }
     if let Some(lease) =
         lease.filter(|it| is_own && it.term == vote.term && it.phase != Phase::Closed)
     {

@@ -18,7 +18,7 @@ pub struct Vote {
 }
 
 /// A vote, and what is stored with it.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredVote {
     /// The vote.
     #[serde(flatten)]
@@ -32,6 +32,21 @@ pub struct StoredVote {
     /// Has an operator moved the home to this node? If so, the home doesn't return to its preferred site by itself.
     #[serde(default)]
     pub is_pinned: bool,
+    /// See [`HomeResponse::is_newcomer`].
+    #[serde(default)]
+    pub(super) is_newcomer: bool,
+}
+
+impl Default for StoredVote {
+    fn default() -> StoredVote {
+        StoredVote {
+            vote: Vote::default(),
+            electorate: Electorate::default(),
+            earlier_electorates: BTreeSet::new(),
+            is_pinned: false,
+            is_newcomer: true,
+        }
+    }
 }
 
 /// The vote, and what is lost with the agent.
@@ -296,6 +311,7 @@ pub async fn answer_request(
     host.voter(|voter| {
         (answer.floor, answer.changed_in) = (voter.floor, voter.changed_in);
         (answer.term, answer.electorate) = (voter.vote().term, voter.stored.electorate);
+        answer.is_newcomer = voter.stored.is_newcomer;
         answer
             .earlier_electorates
             .clone_from(&voter.stored.earlier_electorates);
@@ -335,6 +351,7 @@ pub async fn renew_grant(host: &impl HomeLeaseHost, vote: Vote) {
         let until = now.plus(with_drift_margin(granted.max(pace.length)));
         let noted = host.voter(|voter| {
             (voter.vote() == vote).then_some(())?;
+            voter.stored.is_newcomer &= !renewal.is_some_and(|it| it.counts);
             match renewal {
                 Some(renewal) if renewal.phase == Phase::Closed => voter.bound_until = now,
                 Some(renewal) if renewal.granted => voter.bound_until = until,

@@ -3,7 +3,8 @@
 //! The shell passes in its observations, carries out each [`LeaseAction`], and calls again at
 //! [`LeaseClaim::next_wake`].
 
-use super::{Denial, HOLD, RequestKind, SchemaRequest, SchemaResponse, Term};
+use super::arrival::{awaited_author, unsent_author};
+use super::{Announcement, Denial, HOLD, RequestKind, SchemaRequest, SchemaResponse, Term};
 use crate::deadline::{Backoff, Patience};
 use crate::ids::{NodeId, Ordinal};
 use crate::quorum::majority_of;
@@ -40,9 +41,9 @@ const POLL_PERIOD: Duration = Duration::from_millis(500);
 const POLL_AWAITED: Duration = Duration::from_millis(20);
 const POLL_MARK: Duration = Duration::from_millis(5);
 
-/// A transaction that waits takes a lease within this time after it was opened, however busy the
-/// machine is. Only then it is given to another node.
+/// While another node waits, the holder keeps the lease for a turn, unless its migration pauses before that.
 const TURN: Duration = Duration::from_secs(1);
+const PAUSE: Duration = Duration::from_millis(100);
 
 /// The lease's state in the local database.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -51,8 +52,10 @@ pub struct LeaseObservation {
     pub waiting: bool,
     /// Has a transaction used the lease since the last observation?
     pub used: bool,
-    /// The newest end mark of each reachable member. All its earlier changes are here.
+    /// The newest end mark of each followed member. All its earlier changes are here.
     pub marks: BTreeMap<Ordinal, Term>,
+    /// The number of each node's newest change that is here. Only known while a transaction waits.
+    pub changes: BTreeMap<NodeId, u64>,
 }
 
 /// The members.
@@ -64,7 +67,9 @@ pub struct LeaseVoters<'a> {
     pub members: &'a BTreeSet<NodeId>,
     /// The members that an operator has waived.
     pub without: &'a BTreeSet<NodeId>,
-    /// The others whose changes can arrive: only their end marks are awaited.
+    /// The others whose changes this node applies, now or when they are back.
+    pub followed: &'a BTreeMap<NodeId, Ordinal>,
+    /// Those of them that are up: only their end marks are awaited.
     pub reachable: &'a BTreeMap<NodeId, Ordinal>,
     /// The newest lease that this node has granted as a member.
     pub newest: Term,
@@ -73,7 +78,24 @@ pub struct LeaseVoters<'a> {
 }
 
 impl LeaseVoters<'_> {
-    fn counted_voters(&self) -> impl Iterator<Item = &NodeId> {
+    /// The request that a majority must grant before a transaction commits.
+    #[must_use]
+    pub fn announce(&self, announcement: Announcement) -> SchemaRequest {
+        SchemaRequest {
+            kind: RequestKind::Keep,
+            term: announcement.term,
+            last: announcement.term,
+            known: self.members.clone(),
+            announcement: Some(announcement),
+        }
+    }
+
+    /// Are the members that `agrees` selects a majority?
+    pub fn has_majority(&self, agrees: impl Fn(&NodeId) -> bool) -> bool {
+        self.counted_voters().filter(|it| agrees(it)).count() >= self.majority()
+    }
+
+    pub(super) fn counted_voters(&self) -> impl Iterator<Item = &NodeId> {
         self.members.difference(self.without)
     }
 
@@ -122,6 +144,8 @@ pub enum LeaseObstacle {
     },
     /// Changes of this node, under its last lease, have not arrived yet.
     Behind(NodeId),
+    /// This node can't be reached, and may have committed a change that no other node has.
+    Unsent(NodeId),
 }
 
 #[derive(Debug, Clone)]
@@ -387,13 +411,16 @@ impl LeaseClaim {
             if voters.newest > pending.term {
                 return self.give_up(pending, voters, now);
             }
-            let Some(author) = awaited_author(pending, observation, voters) else {
+            let awaited = awaited_author(&pending.answers, observation, voters);
+            let unsent =
+                || unsent_author(&pending.answers, observation, voters).map(LeaseObstacle::Unsent);
+            let Some(obstacle) = awaited.map(LeaseObstacle::Behind).or_else(unsent) else {
                 return self.take(pending, observation, now, voters);
             };
             if late < MARK_WAIT {
                 return Vec::new();
             }
-            self.obstacle = Some(LeaseObstacle::Behind(author));
+            self.obstacle = Some(obstacle);
             return self.give_up(pending, voters, now.plus(RETRY.max));
         }
         let open = |member: &&NodeId| {
@@ -489,41 +516,18 @@ fn request_action(
         term,
         last,
         known: voters.members.clone(),
+        announcement: None,
     })
 }
 
 /// Has a majority granted it?
 fn is_granted(pending: &PendingRequest, voters: &LeaseVoters<'_>) -> bool {
-    let yes = |member: &&NodeId| {
-        let answer = pending.answers.get(member);
-        answer.is_some_and(|answer| answer.denial.is_none())
-    };
-    voters.counted_voters().filter(yes).count() >= voters.majority()
-}
-
-/// A reachable member that may have made changes which have not arrived here.
-fn awaited_author(
-    pending: &PendingRequest,
-    observation: &LeaseObservation,
-    voters: &LeaseVoters<'_>,
-) -> Option<NodeId> {
-    let grants = |answer: &&SchemaResponse| answer.denial.is_none();
-    let is_awaited = |member: &&NodeId| {
-        let Some(ordinal) = voters.reachable.get(member) else {
-            return false;
-        };
-        let unmarked =
-            |term: &Term| term.holder() == *ordinal && Some(term) > observation.marks.get(ordinal);
-        // Only the member itself knows whether it has held a lease that others have granted.
-        match pending.answers.get(member).filter(grants) {
-            Some(own) => unmarked(&own.last),
-            None => {
-                let others = pending.answers.values().filter(grants);
-                others.flat_map(|answer| &answer.leases).any(unmarked)
-            }
-        }
-    };
-    voters.counted_voters().find(is_awaited).copied()
+    voters.has_majority(|member| {
+        pending
+            .answers
+            .get(member)
+            .is_some_and(|it| it.denial.is_none())
+    })
 }
 
 /// Renews the lease, or ends it. The second value: it has run out.
@@ -553,7 +557,8 @@ fn renew_or_end(
     if observation.used {
         held.used = now;
     }
-    let served = !observation.waiting || now.since(held.opened) >= TURN;
+    let pauses = !observation.waiting && now.since(held.used) >= PAUSE;
+    let served = pauses || now.since(held.opened) >= TURN;
     let wanted = (held.awaited || voters.awaited) && served;
     if wanted || now.since(held.used) >= KEPT {
         let lost = false;

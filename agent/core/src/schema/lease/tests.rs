@@ -37,11 +37,13 @@ impl Mesh {
         let members: BTreeSet<NodeId> = (1..=3).map(id).collect();
         let me = id(u128::from(number));
         let none = BTreeSet::new();
+        let all = (1..=3).map(|n| (id(n.into()), Ordinal(n))).collect();
         let voters = LeaseVoters {
             ordinal: Ordinal(number),
             members: &members,
             without: &none,
-            reachable: &(1..=3).map(|n| (id(n.into()), Ordinal(n))).collect(),
+            followed: &all,
+            reachable: &all,
             newest: self.voters[&me].granted().term,
             awaited: self.voters[&me].is_awaited(me, self.now),
         };
@@ -77,6 +79,7 @@ const WAITING: LeaseObservation = LeaseObservation {
     waiting: true,
     used: false,
     marks: BTreeMap::new(),
+    changes: BTreeMap::new(),
 };
 
 fn opened(deeds: &[LeaseAction]) -> bool {

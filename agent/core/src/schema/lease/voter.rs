@@ -3,7 +3,7 @@
 //! The shell stores [`Granted`] before it answers. After a restart a grant counts for its full duration
 //! again, so that renewals need not be stored.
 
-use super::{Denial, GRANT, RequestKind, SchemaRequest, SchemaResponse, Term};
+use super::{Announcement, Denial, GRANT, RequestKind, SchemaRequest, SchemaResponse, Term};
 use crate::ids::NodeId;
 use crate::time::Mono;
 use serde::{Deserialize, Serialize};
@@ -27,6 +27,9 @@ pub struct Granted {
     /// common, so the next holder learns of every earlier lease.
     #[serde(default)]
     pub leases: BTreeMap<NodeId, Term>,
+    /// The greatest one that came with a grant.
+    #[serde(default)]
+    pub announcement: Option<Announcement>,
 }
 
 /// The other inputs of an answer.
@@ -155,6 +158,7 @@ impl Voter {
             last: self.last,
             leases: self.granted.leases.values().copied().collect(),
             awaited: self.is_awaited(from, now),
+            announcement: self.granted.announcement,
         }
     }
 
@@ -199,6 +203,7 @@ impl Voter {
             .leases
             .retain(|node, _| request.known.contains(node));
         self.granted.leases.insert(from, request.term);
+        self.granted.announcement = self.granted.announcement.max(request.announcement);
         self.until = now.plus(GRANT);
         Ok(())
     }

@@ -2,7 +2,7 @@
 
 use crate::failover::drain::await_poolers;
 use crate::failover::{pings, sickness::health_of};
-use crate::local::providers;
+use crate::local::{blockers::end_blockers, providers};
 use crate::state::agent::AgentState;
 use crate::state::context::FailoverContext;
 use crate::state::home_lease::LeaseState;
@@ -532,6 +532,15 @@ impl HomeLeaseHost for LeaseHost<'_> {
         );
         ok_or_log("the fence", beat)?;
         Some((position, ok_or_log("reading sequences", sequences)?))
+    }
+
+    async fn end_blockers(&self) -> bool {
+        let ended = async {
+            let holders = self.node.postgres.replication.lock_holders(true).await?;
+            let holders: Vec<_> = holders.iter().collect();
+            end_blockers(self.node, &holders, "the election of a home").await
+        };
+        ok_or_log("ending blockers", ended.await) == Some(true)
     }
 
     fn note_unfenced(&self, former: NodeId) {

@@ -131,14 +131,15 @@ pub unsafe extern "C-unwind" fn renew_home(call: Call) -> pg_sys::Datum {
         let is_live = phase != Phase::Closed;
         let before = ANSWERED.replace(is_live.then_some((term, now)));
         let granted = before.filter(|(of, _)| is_live && *of == term).zip(caller);
-        if let Some(((_, from), caller)) = granted {
-            lease.grant(voter_id(caller), from, number_argument(call, 2));
-        }
-        [
-            phase as u64,
-            lease.has_majority(now).into(),
-            granted.is_some().into(),
-        ]
+        let counts = granted.map(|((_, from), caller)| {
+            lease.grant(voter_id(caller), from, number_argument(call, 2))
+        });
+        let outcome = match counts {
+            None => 0,
+            Some(true) => 1,
+            Some(false) => 2,
+        };
+        [phase as u64, lease.has_majority(now).into(), outcome]
     }))
 }
 

@@ -128,12 +128,13 @@ impl Lease {
         self.count_grants();
     }
 
-    /// Replaces a voter's grant, unless it has made a later one. A node that is joining grants before it counts.
-    pub fn grant(&mut self, voter: u128, from: u64, length: u64) {
+    /// Replaces a voter's grant, unless it has made a later one. A node that is joining grants before it counts. Returns whether it counts.
+    pub fn grant(&mut self, voter: u128, from: u64, length: u64) -> bool {
         if let Some(grant) = self.slot(voter).filter(|grant| from >= grant.from) {
             (grant.from, grant.until) = (from, from.saturating_add(length));
         }
         self.count_grants();
+        self.grants.iter().any(|it| it.voter == voter && it.counts)
     }
 
     fn slot(&mut self, voter: u128) -> Option<&mut Grant> {
@@ -187,7 +188,7 @@ mod tests {
         for (others, needed) in [(0, 0), (1, 1), (2, 1), (3, 2), (4, 2), (5, 3)] {
             let voters: Vec<u128> = (1..=others).collect();
             let mut lease = open(&voters);
-            lease.grant(99, 0, 50);
+            assert!(!lease.grant(99, 0, 50));
             for voter in 1..=needed {
                 assert_eq!(lease.writable_term(10), None, "{voter} of {others}");
                 lease.grant(voter, 0, 50);
@@ -203,7 +204,7 @@ mod tests {
             let mut lease = Lease::default();
             lease.set_voters(&[1, 2, 3], local);
             lease.enter((7, true), Phase::Prepared, 100, 0);
-            backers.iter().for_each(|it| lease.grant(*it, 0, 50));
+            assert!(backers.iter().all(|it| lease.grant(*it, 0, 50)));
             lease.has_majority(10)
         };
         assert!(holds(&[], &[]) && holds(&[1], &[1]) && holds(&[1], &[2, 3]));

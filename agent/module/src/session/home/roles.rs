@@ -1,13 +1,15 @@
-//! Finds the home of a session by its roles, and refuses statements that would make a role belong to two homes.
+//! Finds the home of a session by its roles, and refuses statements that would change a role's home.
 
 use super::lease::{MESH, site_number};
-use crate::mesh::own_function::{call_with, find_own_function};
+use crate::mesh::own_function::call_own_function;
 use crate::mesh::scope;
 use crate::pg::scratch::Scratch;
-use crate::pg::tree::{Node, Tree};
+use crate::pg::tree::Tree;
 use crate::pg::{self, copy_bytes};
+use crate::session::roles::renames_role;
 use pgrx::pg_sys::{self, NodeTag, Oid};
 use pgrx::{GucContext, GucFlags, GucRegistry, GucSetting, pg_guard};
+use std::cell::{Cell, RefCell};
 use std::ffi::{CStr, CString, c_char};
 use std::ptr::null_mut;
 
@@ -31,7 +33,21 @@ pub enum Belonging {
 /// The role that has logged in, and the role that `SET ROLE` has selected.
 pub type Users = [Oid; 2];
 
+/// What a session's home depends on, besides the roles' names and memberships.
+type Inputs = (Users, [Option<CString>; 2]);
+
+thread_local! {
+    /// How often a role or a membership has changed.
+    static CHANGES: Cell<u64> = const { Cell::new(0) };
+    /// The last result of [`find_belonging`], with its inputs and that count.
+    static FOUND: RefCell<Option<((Inputs, u64), Belonging)>> = const { RefCell::new(None) };
+}
+
 pub fn install() {
+    extern "C-unwind" fn on_change(_: pg_sys::Datum, _cache: i32, _hash: u32) {
+        CHANGES.set(CHANGES.get() + 1);
+    }
+    pg::on_role_change(on_change);
     let flags = GucFlags::default();
     for (name, text, setting) in [
         (
@@ -121,11 +137,23 @@ fn split_names(setting: &TextSetting) -> Vec<CString> {
 }
 
 fn belonging_of(users: Users) -> Belonging {
+    let inputs = ((users, [ROLES.get(), SITE_ROLES.get()]), CHANGES.get());
+    let known = FOUND.take().filter(|it| it.0 == inputs);
+    let belonging = known.map_or_else(|| find_belonging(users), |it| it.1);
+    FOUND.set(Some((inputs, belonging)));
+    belonging
+}
+
+fn find_belonging(users: Users) -> Belonging {
     let (of_mesh, of_sites) = (split_names(&ROLES), split_names(&SITE_ROLES));
     let pairs = of_sites.as_chunks().0.iter();
     let of_sites = pairs.map(|[site, role]| (site_number(site.as_bytes()), role));
+    // A new session would need a scan of the catalog for each listed name.
+    let groups = pg::names_with_groups(&users);
     let is_member = |name: &CStr| {
-        pg::find_role(name).is_some_and(|role| users.iter().any(|user| can_act_as(*user, role)))
+        groups.contains(name)
+            && pg::find_role(name)
+                .is_some_and(|role| users.iter().any(|user| can_act_as(*user, role)))
     };
     let roles = of_mesh.iter().map(|role| (MESH, role)).chain(of_sites);
     let mut homes = roles.filter(|(_, role)| is_member(role)).map(|it| it.0);
@@ -149,31 +177,28 @@ pub fn describe_home(home: u64) -> String {
     }
 }
 
-/// Counts the roles that belong to several homes. Call it before a utility statement.
-///
-/// The result is the argument for [`refuse_second_home`]. It is -1 if the statement can't give any role a second home.
+/// Call it before a utility statement. Returns whether [`check_homes`] must follow that.
 #[pg_guard]
-pub extern "C-unwind" fn count_shared_roles(statement: Tree) -> i64 {
-    let changes_members = match statement.node() {
-        Node::Rename(rename) => rename.renameType == pg_sys::ObjectType::OBJECT_ROLE,
-        _ => matches!(
+pub extern "C-unwind" fn note_homes(statement: Tree) -> bool {
+    let changes_members = renames_role(statement)
+        || matches!(
             statement.tag(),
-            NodeTag::T_AlterRoleStmt | NodeTag::T_CreateRoleStmt | NodeTag::T_GrantRoleStmt
-        ),
-    };
-    if changes_members && SITE_ROLES.get().is_some() && scope::is_application() {
-        refuse_second_home(i64::MAX)
-    } else {
-        -1
+            NodeTag::T_AlterRoleStmt
+                | NodeTag::T_CreateRoleStmt
+                | NodeTag::T_DropRoleStmt
+                | NodeTag::T_GrantRoleStmt
+        );
+    let matters =
+        changes_members && SITE_ROLES.get().or(ROLES.get()).is_some() && scope::is_application();
+    if matters {
+        call_own_function(c"note_homes");
     }
+    matters
 }
 
-/// Raises an error if more than `known` roles have several homes, and otherwise returns their number.
+/// Raises an error if the statement has given a role a second home, or has taken its only one.
 #[pg_guard]
-pub extern "C-unwind" fn refuse_second_home(known: i64) -> i64 {
+pub extern "C-unwind" fn check_homes() {
     pg::next_command();
-    let function = find_own_function(c"refuse_shared_roles", &[pg_sys::INT8OID]);
-    // SAFETY: the function takes an integer, and returns one.
-    let count = function.and_then(|it| unsafe { call_with(it, &[known.into()]) });
-    count.map_or(0, |it| it.value() as i64)
+    call_own_function(c"check_homes");
 }

@@ -163,6 +163,7 @@ pub(in crate::peer) fn decode_home_answer(reply: wire::HomeLeaseReply) -> Decode
         is_home: reply.is_home,
         lacks_majority: reply.lacks_majority,
         able: reply.able,
+        is_newcomer: reply.is_newcomer,
         positions: reply.has_positions.then_some(positions),
         spooled: read("home_lease.spooled", reply.spooled)?,
         clock: Wall(reply.clock_ms),
@@ -191,6 +192,7 @@ pub(in crate::peer) fn encode_home_answer(answer: HomeResponse) -> wire::HomeLea
         is_home: answer.is_home,
         lacks_majority: answer.lacks_majority,
         able: answer.able,
+        is_newcomer: answer.is_newcomer,
         has_positions: answer.positions.is_some(),
         positions: answer
             .positions

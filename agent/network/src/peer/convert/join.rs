@@ -234,6 +234,7 @@ fn decode_facts(told: wire::ServerFacts) -> Decoded<ServerFacts> {
     Ok(ServerFacts {
         version_num: told.version_num,
         locale: decode_text("facts.locale", told.locale, TEXT_BYTES_MAX)?,
+        superuser: decode_text("facts.superuser", told.superuser, TEXT_BYTES_MAX)?,
         collation_version: decode_text("facts.collation", told.collation_version, TEXT_BYTES_MAX)?,
         database_bytes: told.database_bytes,
         free_bytes: told.free_bytes,
@@ -259,6 +260,7 @@ fn encode_facts(facts: &ServerFacts) -> wire::ServerFacts {
     wire::ServerFacts {
         version_num: facts.version_num,
         locale: said(&facts.locale),
+        superuser: said(&facts.superuser),
         collation_version: said(&facts.collation_version),
         database_bytes: facts.database_bytes,
         free_bytes: facts.free_bytes,

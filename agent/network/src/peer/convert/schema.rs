@@ -2,7 +2,9 @@
 
 use super::{Decoded, decode_node, encode_node, invalid_field, limit_count};
 use pgaa_core::ids::NodeId;
-use pgaa_core::schema::lease::{Denial, RequestKind, SchemaRequest, SchemaResponse, Term};
+use pgaa_core::schema::lease::{
+    Announcement, Denial, RequestKind, SchemaRequest, SchemaResponse, Term,
+};
 use pgaa_proto::v1 as wire;
 use wire::schema_lease_reply::Denial as WireDenial;
 use wire::schema_lease_request::Kind;
@@ -15,6 +17,22 @@ fn decode_term(field: &'static str, number: u64) -> Decoded<Term> {
         Ok(Term(number))
     } else {
         invalid_field(field, "is too large")
+    }
+}
+
+fn decode_announcement(announced: wire::SchemaAnnouncement) -> Decoded<Announcement> {
+    Ok(Announcement {
+        term: decode_term("schema_lease.announcement", announced.term)?,
+        change: announced.change,
+        is_concurrent: announced.is_concurrent,
+    })
+}
+
+fn encode_announcement(announced: Announcement) -> wire::SchemaAnnouncement {
+    wire::SchemaAnnouncement {
+        term: announced.term.0,
+        change: announced.change,
+        is_concurrent: announced.is_concurrent,
     }
 }
 
@@ -34,6 +52,7 @@ pub(in crate::peer) fn decode_schema_request(
         kind,
         term: decode_term("schema_lease.term", request.term)?,
         last: decode_term("schema_lease.last", request.last)?,
+        announcement: request.announcement.map(decode_announcement).transpose()?,
         known: known
             .map(|bytes| decode_node("schema_lease.known", &bytes))
             .collect::<Decoded<_>>()?,
@@ -52,6 +71,7 @@ pub(in crate::peer) fn encode_schema_request(request: &SchemaRequest) -> wire::S
         kind: kind.into(),
         term: request.term.0,
         last: request.last.0,
+        announcement: request.announcement.map(encode_announcement),
         known: request.known.iter().copied().map(encode_node).collect(),
     }
 }
@@ -80,6 +100,7 @@ pub(in crate::peer) fn decode_schema_answer(
             .map(|number| decode_term("schema_lease.leases", number))
             .collect::<Decoded<_>>()?,
         awaited: reply.awaited,
+        announcement: reply.announcement.map(decode_announcement).transpose()?,
     })
 }
 
@@ -101,5 +122,6 @@ pub(in crate::peer) fn encode_schema_answer(answer: &SchemaResponse) -> wire::Sc
         last: answer.last.0,
         leases: answer.leases.iter().map(|term| term.0).collect(),
         awaited: answer.awaited,
+        announcement: answer.announcement.map(encode_announcement),
     }
 }

@@ -459,6 +459,7 @@ impl MeshHost for Host {
             last: request.last,
             leases: [request.last, request.term].into(),
             awaited: request.kind == RequestKind::Take,
+            announcement: request.announcement,
         })
     }
 
@@ -521,6 +522,7 @@ fn facts() -> ServerFacts {
     ServerFacts {
         version_num: 150_020,
         locale: "UTF8, C.UTF-8, C.UTF-8".to_owned(),
+        superuser: "admin".to_owned(),
         collation_version: "2.36".to_owned(),
         collation_recorded: "2.31".to_owned(),
         database_bytes: 1,

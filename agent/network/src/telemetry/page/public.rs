@@ -51,6 +51,7 @@ fn generic_summary(code: FindingCode) -> Option<&'static str> {
         Code::JoinProblem => "this node can't join",
         Code::MemberProblem => "another member has a problem",
         Code::RefreshFailed => "a materialized view can't be refreshed",
+        Code::RoleMissing => "a role that should have a home doesn't exist",
         Code::RolePending => "a change of a role can't be applied",
         Code::RowNotRepaired => "a row differs and can't be repaired",
         Code::RowsUnchecked => "rows wait to be compared",

@@ -3,6 +3,7 @@
 -- Extensions: on a joiner those that can be created, on a member those in use. Reads only.
 SELECT pg_catalog.current_setting('server_version_num')::int4 AS version_num,
        pg_catalog.concat_ws(', ', pg_catalog.pg_encoding_to_char(d.encoding), d.datcollate, d.datctype) AS locale,
+       pg_catalog.pg_get_userbyid(10)::text AS superuser,
        coalesce(pg_catalog.pg_database_collation_actual_version(d.oid), '') AS collation_version,
        pg_catalog.pg_database_size(d.oid) AS database_bytes,
        pg_catalog.current_setting('max_replication_slots')::int4

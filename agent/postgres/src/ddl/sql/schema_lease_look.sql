@@ -15,6 +15,7 @@ SELECT EXISTS (SELECT FROM lock AS l WHERE NOT l.uses) AS waiting,
        ARRAY(SELECT m.term FROM pg_catalog.unnest($1::int4[]) AS h(ordinal)
               CROSS JOIN LATERAL (SELECT t.term FROM pgaa.schema_term AS t
                                    WHERE t.term % 100000 = h.ordinal ORDER BY t.term DESC LIMIT 1) AS m) AS marks,
+       CASE WHEN EXISTS (SELECT FROM lock AS l WHERE NOT l.uses) THEN pgaa.newest_changes() ELSE '{}' END AS changes,
        own.last_value,
        (SELECT u.last_value - (extract(epoch FROM pg_catalog.clock_timestamp()) * 1000000)::int8
           FROM pgaa.schema_lease_until AS u

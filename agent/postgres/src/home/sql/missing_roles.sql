@@ -1,3 +1,2 @@
--- Those of the roles $1 that don't exist. Reads only.
-SELECT ARRAY(SELECT l.name FROM pg_catalog.unnest($1::text[]) AS l(name)
-              WHERE NOT EXISTS (SELECT FROM pg_catalog.pg_roles AS r WHERE r.rolname = l.name))
+-- The names in these values of pgaa.home_roles ($1) and pgaa.site_roles ($2) that no role has. Reads only.
+SELECT pgaa.missing_roles($1::text, $2::text)

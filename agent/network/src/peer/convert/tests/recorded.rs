@@ -388,6 +388,7 @@ fn schema_leases(make: &mut Maker, note: &mut impl FnMut(&str, Vec<u8>)) {
             term: Term(9),
             last: Term(8),
             known: make.many(Maker::node).into_iter().collect(),
+            announcement: None,
         };
         note("schema", encode_schema_request(&request).encode_to_vec());
     }
@@ -402,6 +403,7 @@ fn schema_leases(make: &mut Maker, note: &mut impl FnMut(&str, Vec<u8>)) {
             last: Term(8),
             leases: [Term(7), Term(9)].into(),
             awaited: true,
+            announcement: None,
         };
         note(
             "schema-answer",

@@ -13,19 +13,25 @@ BEGIN
 END
 $function$;
 
--- Fails where the lease `term` is not this node's any more. For the end of a transaction: what is
+-- Waits until a majority knows that this transaction commits. Fails where the lease `term` is not this node's any more. What is
 -- checked here has three seconds to commit before another node can get the lease.
 CREATE OR REPLACE FUNCTION pgaa.check_schema_lease(term int8) RETURNS void LANGUAGE plpgsql AS $function$
+DECLARE
+    began timestamptz := pg_catalog.clock_timestamp();
+    ticket int8 := (SELECT greatest(r.last_value, a.last_value) + 1
+                      FROM pgaa.schema_commits_requested AS r, pgaa.schema_commits_announced AS a);
 BEGIN
     -- The agent resumes an expired lease when the majority is back, or closes it.
-    FOR attempt IN 1..600 LOOP
-        EXIT WHEN pgaa.schema_lease_held() IS NOT NULL OR term IS DISTINCT FROM pg_catalog.pg_sequence_last_value('pgaa.schema_lease_term')
-               OR pg_catalog.pg_sequence_last_value('pgaa.schema_lease_until') <= 0;
-        PERFORM pg_catalog.pg_sleep(0.05);
+    WHILE term = pg_catalog.pg_sequence_last_value('pgaa.schema_lease_term') AND pg_catalog.pg_sequence_last_value('pgaa.schema_lease_until') > 0
+          AND pg_catalog.clock_timestamp() < began + interval '30 s' LOOP
+        IF pg_catalog.pg_sequence_last_value('pgaa.schema_commits_announced') >= ticket AND term = pgaa.schema_lease_held() THEN
+            RETURN;
+        END IF;
+        -- A concurrent transaction may set a lower one.
+        PERFORM pg_catalog.setval('pgaa.schema_commits_requested', ticket) FROM pgaa.schema_commits_requested AS r WHERE r.last_value < ticket;
+        PERFORM pg_catalog.pg_sleep(0.001);
     END LOOP;
-    IF term = pgaa.schema_lease_held() THEN
-        RETURN;
-    ELSIF term = 0 AND (SELECT u.last_value < 0 FROM pgaa.schema_lease_until AS u) THEN
+    IF term = 0 AND (SELECT u.last_value < 0 FROM pgaa.schema_lease_until AS u) THEN
         RETURN;
     END IF;
     RAISE EXCEPTION USING

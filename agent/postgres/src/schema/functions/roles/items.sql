@@ -28,11 +28,20 @@ SELECT CASE WHEN grantor <> 10 AND pg_catalog.current_setting('server_version_nu
             THEN pg_catalog.pg_get_userbyid(grantor)::text END
 $function$;
 
+-- The comment on the database is that of the role 0.
+CREATE OR REPLACE FUNCTION pgaa.role_comments() RETURNS TABLE (role oid, comment text) LANGUAGE sql STABLE AS $function$
+SELECT CASE WHEN c.classoid = 'pg_catalog.pg_authid'::regclass THEN c.objoid ELSE 0 END, c.description
+  FROM pg_catalog.pg_shdescription AS c
+ WHERE c.classoid = 'pg_catalog.pg_authid'::regclass
+    OR c.classoid = 'pg_catalog.pg_database'::regclass
+       AND c.objoid = (SELECT d.oid FROM pg_catalog.pg_database AS d WHERE d.datname = pg_catalog.current_database())
+$function$;
+
 -- The roles that travel, each with a fingerprint: a new version of a row has another place (ctid). The
 -- groups of a role belong to it, because they may be renamed.
 CREATE OR REPLACE FUNCTION pgaa.role_prints() RETURNS TABLE (name text, role oid, print text)
     LANGUAGE sql STABLE AS $function$
-SELECT r.name, r.oid, pg_catalog.concat_ws(' ', r.print, m.print, s.print, d.print)
+SELECT r.name, r.oid, pg_catalog.concat_ws(' ', r.print, m.print, s.print, d.print, c.print)
   FROM (SELECT a.rolname::text COLLATE "C" AS name, a.oid,
                pg_catalog.hashtidextended(a.ctid, a.xmin::text::int8) AS print
           FROM pg_catalog.pg_authid AS a
@@ -51,9 +60,10 @@ SELECT r.name, r.oid, pg_catalog.concat_ws(' ', r.print, m.print, s.print, d.pri
                     pg_catalog.sum(pg_catalog.hashtidextended(s.ctid, s.xmin::text::int8)) AS print
                FROM pg_catalog.pg_db_role_setting AS s
               GROUP BY s.setrole) AS s ON s.setrole = r.oid
-  LEFT JOIN (SELECT pg_catalog.hashtextextended(pg_catalog.concat(pg_catalog.pg_get_userbyid(d.datdba), d.datacl), 0) AS print
+  LEFT JOIN (SELECT pg_catalog.hashtextextended(pg_catalog.concat(pg_catalog.pg_get_userbyid(d.datdba), d.datacl, nullif(d.datconnlimit, -1)), 0) AS print
                FROM pg_catalog.pg_database AS d
               WHERE d.datname = pg_catalog.current_database()) AS d ON true
+  LEFT JOIN (SELECT c.role, pg_catalog.hashtextextended(c.comment, 0) AS print FROM pgaa.role_comments() AS c) AS c ON c.role = r.oid
 $function$;
 
 -- All of them as one text. Every schema change asks whether a role has changed, and this takes less time.
@@ -140,6 +150,12 @@ RETURN (SELECT coalesce(pg_catalog.jsonb_object_agg(i.item, i.value), '{}')
     SELECT 'owner', pg_catalog.to_jsonb(pg_catalog.pg_get_userbyid(d.datdba))
       FROM pg_catalog.pg_database AS d
      WHERE wanted = 0 AND d.datname = pg_catalog.current_database()
+     UNION ALL
+    SELECT 'connection limit', pg_catalog.to_jsonb(d.datconnlimit)
+      FROM pg_catalog.pg_database AS d
+     WHERE wanted = 0 AND d.datname = pg_catalog.current_database() AND d.datconnlimit >= 0
+     UNION ALL
+    SELECT 'comment', pg_catalog.to_jsonb(c.comment) FROM pgaa.role_comments() AS c WHERE c.role = wanted
      UNION ALL
     -- Everybody has these two, until they are revoked.
     SELECT 'not on database: ' || pg_catalog.lower(p.privilege), pg_catalog.to_jsonb(true)

@@ -94,8 +94,8 @@ BEGIN
 END
 $function$;
 
--- Publishes what has changed here, and writes nothing where nothing has. A transaction that changes the
--- schema calls it first, so that a role arrives before the GRANT that names it. The agent calls it without
+-- Publishes what has changed here, and writes nothing where nothing has. The module calls it before a change of roles commits. A transaction
+-- that changes the schema calls it first, so that a role arrives before the GRANT that names it. The agent calls it without
 -- patience: it begins to take part, and never waits for a transaction that publishes the same role.
 CREATE OR REPLACE FUNCTION pgaa.publish_roles(patient boolean DEFAULT true) RETURNS void
     LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
@@ -150,6 +150,17 @@ BEGIN
     IF pg_catalog.current_setting('pgaa.published', true) IS DISTINCT FROM roles THEN
         PERFORM pgaa.publish_roles(pgaa.roles_travel());
         PERFORM pg_catalog.set_config('pgaa.published', roles, false);
+    END IF;
+END
+$function$;
+
+-- The module calls it after a rename. Schema changes name roles, so it takes its place among them. No change gets this number, so the
+-- next holder waits for the end of the lease.
+CREATE OR REPLACE FUNCTION pgaa.order_role_rename() RETURNS void
+    LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+    IF pgaa.need_schema_lease() <> 0 THEN
+        PERFORM pgaa.next_change_number();
     END IF;
 END
 $function$;

@@ -86,7 +86,7 @@ DECLARE
     kind text := pg_catalog.split_part(item, ': ', 1);
     object text := pg_catalog.substr(item, pg_catalog.length(kind) + 3);
     word text := value #>> '{}';
-    target text;
+    target text := CASE role WHEN '' THEN pg_catalog.format('DATABASE %I', pg_catalog.current_database()) ELSE pg_catalog.format('ROLE %I', role) END;
 BEGIN
     IF kind = 'role' THEN
         RETURN pg_catalog.format(CASE WHEN value IS NULL THEN 'DROP ROLE %I'
@@ -96,6 +96,8 @@ BEGIN
         RETURN pgaa.change_membership(object, role, value);
     ELSIF kind = 'with' THEN
         RETURN pgaa.change_grantors(pg_catalog.substr(object, pg_catalog.length('grantors of ') + 1), role, value);
+    ELSIF kind = 'comment' THEN
+        RETURN pg_catalog.format('COMMENT ON %s IS %L', target, word);
     ELSIF kind = 'owner' THEN
         RETURN pg_catalog.format('ALTER DATABASE %I OWNER TO %I', pg_catalog.current_database(), word);
     ELSIF kind = 'on database' THEN
@@ -111,26 +113,28 @@ BEGIN
                                       ELSE 'REVOKE %s ON DATABASE %I FROM %s' END,
             pg_catalog.upper(object), pg_catalog.current_database(), 'PUBLIC');
     ELSIF kind NOT IN ('set', 'set in database') THEN
-        RETURN pg_catalog.format('ALTER ROLE %I %s', role, CASE kind
+        RETURN pg_catalog.format('ALTER %s %s', target, CASE kind
             WHEN 'noinherit' THEN CASE WHEN value IS NULL THEN 'INHERIT' ELSE 'NOINHERIT' END
             WHEN 'connection limit' THEN 'CONNECTION LIMIT ' || coalesce(word, '-1')
             WHEN 'valid until' THEN pg_catalog.format('VALID UNTIL %L', coalesce(word, 'infinity'))
             WHEN 'password' THEN pg_catalog.format('PASSWORD %L', word)
             ELSE CASE WHEN value IS NULL THEN 'NO' ELSE '' END || pg_catalog.upper(kind) END);
     END IF;
-    target := CASE WHEN role <> '' THEN pg_catalog.format('ROLE %I', role)
-                   WHEN kind = 'set' THEN 'ROLE ALL'
-                   ELSE pg_catalog.format('DATABASE %I', pg_catalog.current_database()) END
+    target := CASE WHEN role = '' AND kind = 'set' THEN 'ROLE ALL' ELSE target END
         || CASE WHEN role <> '' AND kind = 'set in database'
                 THEN pg_catalog.format(' IN DATABASE %I', pg_catalog.current_database()) ELSE '' END;
     IF value IS NULL THEN
         RETURN pg_catalog.format('ALTER %s RESET %I', target, object);
     END IF;
-    -- These two are lists of names, and stored as such.
+    -- These two are lists of names, which SET would quote. A tablespace that is missing here would make set_config() fail.
+    IF pg_catalog.lower(object) = 'search_path' THEN
+        RETURN pg_catalog.format('SELECT pg_catalog.set_config(''search_path'', %L, true); ALTER %s SET search_path FROM CURRENT; '
+                                 'SELECT pg_catalog.set_config(''search_path'', %L, true)', word, target, pg_catalog.current_setting('search_path'));
+    END IF;
     RETURN pg_catalog.format('ALTER %s SET %I TO %s', target, object,
-        CASE WHEN pg_catalog.lower(object) IN ('search_path', 'temp_tablespaces')
+        CASE WHEN pg_catalog.lower(object) = 'temp_tablespaces'
              THEN (SELECT coalesce(pg_catalog.string_agg(pg_catalog.quote_literal(
-                              coalesce(pg_catalog.replace(m.found[1], '""', '"'), m.found[2])), ', '), '''''')
+                              coalesce(pg_catalog.replace(m.found[1], '""', '"'), pg_catalog.lower(m.found[2] COLLATE "C"))), ', '), '''''')
                      FROM pg_catalog.regexp_matches(word, '"((?:[^"]|"")*)"|([^", ]+)', 'g') AS m(found))
              ELSE pg_catalog.quote_literal(word) END);
 END

@@ -14,7 +14,7 @@ DECLARE
         missed_since, note_changed_tables, note_freed_names, note_reused_names, put_back, put_into_partition, queue_dropped_rows,
         send_late_rows, was_renamed, finish_restart, refuse_descending, shared_sequences, widen_retyped,
         insert_fitting, keep_stranded_rows, merge_skipped_change, replay_rows, stranded_tables, due_refreshes, refresh_view, take_own_ranges, server_usage,
-        applies_row_changes, follow_modules, follow_whole_database, has_older_module, needs_veto_trigger, oldest_module, request_stream,
+        applies_row_changes, follow_modules, follow_whole_database, has_older_module, needs_veto_trigger, oldest_module, request_stream, refuse_shared_roles,
         announce_change, lift_limits, note_unsent, note_values, policies_forced, publish_change, revive_roles,
         run_statement, take_turn}';
     retired oid[] := ARRAY(SELECT f.oid FROM pg_catalog.pg_proc AS f

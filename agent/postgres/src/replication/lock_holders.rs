@@ -1,6 +1,6 @@
-//! Sessions whose locks keep schema changes of other nodes waiting.
+//! Sessions whose locks keep changes of other nodes waiting.
 
-use super::Ddl;
+use super::Replication;
 use crate::client::error::SqlError;
 use crate::client::purpose::Purpose;
 use crate::client::session::{column, sql};
@@ -34,12 +34,16 @@ impl LockHolder {
     }
 }
 
-impl Ddl {
-    /// Lists the current lock holders. A change waits for a lock for three seconds at a time, and shows none in
-    /// between.
-    pub async fn lock_holders(&self) -> Result<Vec<LockHolder>, SqlError> {
+impl Replication {
+    /// Lists those that block a schema change, or `of_rows` too. A schema change waits for a lock for three seconds at a time, and shows
+    /// none in between.
+    pub async fn lock_holders(&self, of_rows: bool) -> Result<Vec<LockHolder>, SqlError> {
         let sql = sql!("lock_holders");
-        let rows = self.pool.pooled(Purpose::Observe).rows(&sql, &[]).await?;
+        let rows = self
+            .pool
+            .pooled(Purpose::Observe)
+            .rows(&sql, &[&of_rows])
+            .await?;
         let one = |row| {
             Ok(LockHolder {
                 subscription: column(sql.name, row, "subscription")?,

@@ -1,4 +1,4 @@
--- Who holds the locks that schema changes of other nodes wait for here: pglogical's number of the subscription, the
+-- Who holds the locks that schema changes of other nodes wait for here, or with $1 any of their changes: pglogical's number of the subscription, the
 -- session, who it is, what it does, and whether it may be ended. Sessions of the agent and of the server itself may
 -- not. Process 0 is a prepared transaction. Reads only.
 SELECT DISTINCT pg_catalog.split_part(w.backend_type, ':', 2)::pg_catalog.oid AS subscription, b.pid,
@@ -11,5 +11,5 @@ SELECT DISTINCT pg_catalog.split_part(w.backend_type, ':', 2)::pg_catalog.oid AS
   LEFT JOIN pg_catalog.pg_stat_activity AS h ON h.pid = b.pid
   LEFT JOIN pg_catalog.pg_roles AS r ON r.oid = h.usesysid
  -- Rows are applied with ROW EXCLUSIVE.
- WHERE NOT l.granted AND l.locktype = 'relation' AND l.mode <> 'RowExclusiveLock'
+ WHERE NOT l.granted AND ($1::bool OR l.locktype = 'relation' AND l.mode <> 'RowExclusiveLock')
  ORDER BY 1, 2

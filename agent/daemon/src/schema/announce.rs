@@ -1,0 +1,65 @@
+//! Has a majority store each commit of a schema change before it happens: see `docs/design/schema-lease.md`.
+//!
+//! It runs beside the lease's keeper, which may be waiting for that very transaction.
+
+use super::lease::{ClaimContext, vote_of};
+use crate::state::context::SchemaContext;
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use pgaa_core::schema::lease::{Announcement, Term};
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+/// The interval between two checks for a commit. It is shortest just after one, when a migration's next is likely.
+const POLL_MIN: Duration = Duration::from_millis(1);
+const POLL_MAX: Duration = Duration::from_millis(20);
+
+/// How long the answers are awaited before the members are asked again.
+const ROUND: Duration = Duration::from_secs(4);
+
+/// Runs until an error. `held` is the lease that this node has.
+pub(super) async fn announce_commits(
+    node: &Arc<SchemaContext>,
+    mut held: watch::Receiver<Option<Term>>,
+) -> anyhow::Result<Infallible> {
+    let mut pause = POLL_MIN;
+    loop {
+        let Some(term) = *held.borrow_and_update() else {
+            held.changed().await?;
+            pause = POLL_MIN;
+            continue;
+        };
+        if let Some((ticket, announcement)) = node.postgres.ddl.unannounced_commit(term).await? {
+            pause = if timeout(ROUND, store_on_majority(node, announcement)).await == Ok(true) {
+                node.postgres.ddl.note_announced(ticket).await?;
+                POLL_MIN
+            } else {
+                POLL_MAX
+            };
+        }
+        sleep(pause).await;
+        pause = pause.mul_f32(1.125).min(POLL_MAX);
+    }
+}
+
+async fn store_on_majority(node: &Arc<SchemaContext>, announcement: Announcement) -> bool {
+    let (context, now) = (ClaimContext::of(node), node.clocks.mono());
+    let voters = node
+        .schema
+        .votes
+        .with_voter(|voter| context.participants(node.id(), voter, now));
+    let request = &voters.announce(announcement);
+    let ask = |&member| async move { (member, vote_of(node, member, request).await) };
+    let mut answers: FuturesUnordered<_> = request.known.iter().map(ask).collect();
+    let mut stored = BTreeSet::new();
+    while let Some((member, answer)) = answers.next().await {
+        stored.extend(answer.filter(|it| it.denial.is_none()).map(|_| member));
+        if voters.has_majority(|it| stored.contains(it)) {
+            return true;
+        }
+    }
+    false
+}
