@@ -24,6 +24,9 @@ pub fn agent_config(state: &DemoState, node: &DemoNode, directory: &DemoDirector
             ("copies", value(2)),
             ("confirm", value("stored")),
         ]));
+    } else {
+        // The demo's partition pauses the agents, which would have to release the commits that wait for a copy.
+        file["durability"] = Item::Table(toml_section([("copies", value(1))]));
     }
     file["postgres"] = Item::Table(postgres_section(state, node, &at));
     file["network"] = Item::Table(network_section(node.ports));

@@ -191,6 +191,7 @@ fn a_join_makes_no_second_writer() -> Result<(), String> {
         for (layout, is_manual, loyal) in [(&[0, 1, 9, 0][..], true, 0), (&[0; 5], false, 1)] {
             let mut story = sites(seed, layout, is_manual);
             let world = Rc::clone(&story.world);
+            story.relays = true;
             let joiners = 3..layout.len();
             joiners.clone().for_each(|it| world.stop_agent(it, false));
             world.machines.iter().for_each(|it| it.known.set(3));

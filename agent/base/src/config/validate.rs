@@ -268,8 +268,14 @@ impl Check<'_> {
             );
             self.add_problem("durability.copies", text);
         }
+        // Across a wide network, nodes without a site may be far apart.
+        let knows_site = self.text("node.site").is_some_and(|site| !site.is_empty())
+            || self.text("network.profile").as_deref() == Some("lan");
         DurabilityPolicy {
             copies,
+            wants_local_copy: self.merged.set("durability.copies").is_none()
+                && sites < 2
+                && knows_site,
             sites,
             strict,
             trusts_witness: copies > 1 && !insists && self.merged.has_strict_homes(),

@@ -41,7 +41,7 @@ pub(super) fn check_homes(home: &HomeReport, facts: &HomeFacts) -> Vec<CheckLine
                 "the roles of several sites can write these tables, and their writes can conflict: {}",
                 list_some(&facts.shared_tables)
             ),
-            "unless they are meant to be shared, let one site's roles write each, or use row security",
+            "unless they are meant to be shared, let one site's roles write each, or use a policy that names current_user",
         );
     }
     check.or_ok("privileges or row security keep the roles of each site to their own rows")

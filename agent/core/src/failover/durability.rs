@@ -22,6 +22,8 @@ use std::time::Duration;
 pub struct DurabilityPolicy {
     /// How many nodes must have a commit, this one among them.
     pub copies: u16,
+    /// Is it left to [`DurabilityPolicy::in_effect`] to add a copy in this node's site?
+    pub wants_local_copy: bool,
     /// The number of sites that the copies must span: 1 or 2.
     pub sites: u16,
     /// Do commits wait while too few nodes confirm?
@@ -52,6 +54,7 @@ impl Default for DurabilityPolicy {
     fn default() -> DurabilityPolicy {
         DurabilityPolicy {
             copies: 1,
+            wants_local_copy: false,
             sites: 1,
             strict: false,
             trusts_witness: false,
@@ -64,6 +67,24 @@ impl Default for DurabilityPolicy {
 }
 
 impl DurabilityPolicy {
+    /// The policy among these subscribers, and those of them that commits may wait for.
+    ///
+    /// By default that is one in the same site, if there is any. Nobody has asked for it, so commits never insist on it.
+    #[must_use]
+    pub fn in_effect(self, mut subscribers: Subscribers) -> (DurabilityPolicy, Subscribers) {
+        if !self.wants_local_copy {
+            return (self, subscribers);
+        }
+        subscribers.retain(|_, it| !it.is_remote);
+        let policy = DurabilityPolicy {
+            copies: 1 + u16::from(!subscribers.is_empty()),
+            strict: false,
+            confirm: Some(Confirm::Stored),
+            ..self
+        };
+        (policy, subscribers)
+    }
+
     /// Where every server has each commit, programs that were written for 0.3 may read it on any of them.
     #[must_use]
     pub fn confirm_among(&self, subscribers: &Subscribers) -> Confirm {
@@ -302,6 +323,9 @@ pub struct DurabilityReport {
     /// Should a node of another site have it, and has none?
     #[serde(default)]
     pub lacks_other_site: bool,
+    /// Does a commit return only when a node of another site has it?
+    #[serde(default)]
+    pub spans_sites: bool,
     /// `durability.strict`, unless a witness lets the home commit alone.
     pub strict: bool,
     /// Since when there are fewer than wanted.

@@ -53,8 +53,9 @@ pub async fn run(node: Arc<FailoverContext>) {
     let mut keeper = DurabilityKeeper::new(node, policy);
     loop {
         match keeper.run_once().await {
-            Ok(()) if policy.copies < 2 => return std::future::pending().await,
-            Ok(()) => keeper.await_next_check().await,
+            Ok(()) if keeper.policy.copies > 1 => keeper.await_next_check().await,
+            Ok(()) if policy.wants_local_copy => sleep(REST).await,
+            Ok(()) => return std::future::pending().await,
             Err(error) => {
                 debug!("the synchronous standbys can't be determined: {error:#}");
                 sleep(REST).await;
@@ -65,8 +66,7 @@ pub async fn run(node: Arc<FailoverContext>) {
 
 /// Sets and reports whom commits wait for, before the first application may write.
 pub async fn initialise_standbys(node: &Arc<FailoverContext>) -> anyhow::Result<()> {
-    let policy = node.settings.policy.durability;
-    let subscribers = subscribers_of(node);
+    let (policy, subscribers) = policy_in_effect(node);
     let all = subscribers.keys().copied().collect();
     let standbys = standby_names(node, &policy, &subscribers, &all);
     if stored_standbys(node)? != standbys {
@@ -152,7 +152,10 @@ impl DurabilityKeeper {
 
     async fn run_once(&mut self) -> anyhow::Result<()> {
         self.elections.mark_unchanged();
-        if self.policy.copies < 2 && stored_standbys(&self.node)?.is_empty() {
+        let (policy, subscribers) = policy_in_effect(&self.node);
+        self.policy = policy;
+        if policy.copies < 2 && stored_standbys(&self.node)?.is_empty() {
+            self.node.failover.replace_durability(None);
             return Ok(());
         }
         // No other node's commit waits for the only writer, except a former home's, which that node releases.
@@ -165,7 +168,6 @@ impl DurabilityKeeper {
             .commit_waits(is_only_writer)
             .await?;
         let now = self.node.clocks.mono();
-        let subscribers = subscribers_of(&self.node);
         let progress = subscriber_progress(&waits, &subscribers);
         let members = subscribers.keys().copied().collect();
         self.confirmations
@@ -186,7 +188,6 @@ impl DurabilityKeeper {
     ) -> anyhow::Result<()> {
         let node = Arc::clone(&self.node);
         let hosts = LeaseHost::all(&node);
-        self.policy = node.settings.policy.durability;
         let (keeps_floor, strict) = (hosts.iter().any(LeaseHost::keeps_floor), self.policy.strict);
         let lacks_copies = confirming.len() < self.policy.other_copies()
             || self.policy.sites > 1 && !reaches_other_site(subscribers, confirming);
@@ -236,15 +237,17 @@ impl DurabilityKeeper {
     }
 
     fn report(&mut self, subscribers: &Subscribers, waits: &CommitWaits, now: Mono) {
-        if self.policy.copies < 2 || !takes_writes(&self.node) {
-            self.short = None;
-            self.node.failover.replace_durability(None);
-            return;
-        }
         let overridden = self
             .differs_since
             .filter(|since| now.since(*since) > RELOAD_MAX)
             .map(|_| waits.standbys.clone());
+        // The default copy yields to an operator's own standbys.
+        let has_yielded = self.policy.wants_local_copy && overridden.is_some();
+        if self.policy.copies < 2 || has_yielded || !takes_writes(&self.node) {
+            self.short = None;
+            self.node.failover.replace_durability(None);
+            return;
+        }
         let mut report =
             self.build_report(subscribers, &self.confirmations.confirming(), overridden);
         self.emit_events(&report, now);
@@ -280,7 +283,10 @@ impl DurabilityKeeper {
             Some(_) => 0,
             None => confirming.len().min(self.policy.other_copies()),
         };
+        let local = subscribers.values().filter(|it| !it.is_remote).count();
         DurabilityReport {
+            spans_sites: (others > local || self.policy.sites > 1 && others > 0)
+                && reaches_other_site(subscribers, confirming),
             copies_wanted: self.policy.copies,
             copies: u16::try_from(others + 1).unwrap_or(u16::MAX),
             lacks_other_site: self.policy.sites > 1
@@ -340,7 +346,7 @@ impl DurabilityKeeper {
                 .node
                 .postgres
                 .replication
-                .release_commit(commit, self.node.settings.policy.durability.strict)
+                .release_commit(commit, policy_in_effect(&self.node).0.strict)
                 .await?;
             if released {
                 debug!("a commit waited for a node that waited for its locks: released");
@@ -407,6 +413,18 @@ pub(super) fn subscribers_of(node: &AgentState) -> Subscribers {
     found.unwrap_or_default()
 }
 
+fn policy_in_effect(node: &AgentState) -> (DurabilityPolicy, Subscribers) {
+    node.settings
+        .policy
+        .durability
+        .in_effect(subscribers_of(node))
+}
+
+/// May a commit that has returned be only in this node's spool?
+pub(super) fn has_copies(node: &AgentState) -> bool {
+    policy_in_effect(node).0.copies > 1
+}
+
 /// The value of `synchronous_standby_names`.
 fn standby_names(
     node: &AgentState,
@@ -434,7 +452,7 @@ fn subscriber_progress(waits: &CommitWaits, subscribers: &Subscribers) -> Subscr
 /// Unless `durability.confirm` is set, it follows the number of members.
 async fn keep_confirm(node: &Arc<AgentState>, subscribers: &Subscribers) -> anyhow::Result<()> {
     let (policy, file) = (
-        node.settings.policy.durability,
+        policy_in_effect(node).0,
         postgres::confirm_stored_file(&node.settings),
     );
     match (

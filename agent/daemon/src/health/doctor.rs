@@ -75,7 +75,10 @@ pub async fn run_checkup(node: &HealthContext) -> anyhow::Result<ActOutcome> {
             .for_failover
             .postgres
             .home
-            .check_roles(&node.settings.writes)
+            .check_roles(
+                &node.settings.writes,
+                &lock_tables(node, &report.members).await,
+            )
             .await?,
         durability,
         archive_timeout_s: node.settings.backup.archive_timeout_s,
@@ -87,6 +90,25 @@ pub async fn run_checkup(node: &HealthContext) -> anyhow::Result<ActOutcome> {
         }
     }
     Ok(ActOutcome::done("").with_json(serde_json::to_value(checkup)?))
+}
+
+/// Leaves out the servers that don't answer, which another check names.
+async fn lock_tables(node: &HealthContext, members: &[MemberReport]) -> Vec<String> {
+    let asked = members
+        .iter()
+        .filter(|_| node.settings.writes.has_site_lease());
+    let tables = asked.map(async |member| {
+        let server = if member.local {
+            providers::own_server(node)
+        } else {
+            providers::member_server(node, member.node)
+        };
+        timeout(ANSWER_MAX, server.ok()?.lock_tables())
+            .await
+            .ok()?
+            .ok()
+    });
+    join_all(tables).await.into_iter().flatten().collect()
 }
 
 async fn server_of(node: &HealthContext, member: &MemberReport) -> anyhow::Result<ServerFacts> {

@@ -50,6 +50,11 @@ pub fn install() {
     transaction::install();
 }
 
+/// Names the home for which this session's requests are counted.
+pub fn note_home(home: u64) {
+    shared::own_slot().home.store(home, Relaxed);
+}
+
 /// Does the mesh use the locks, as far as this process's settings tell? The one writer needs none.
 fn are_enabled() -> bool {
     IS_ON.get() && !scope::has_one_writer() && may_be_mesh_database()

@@ -33,6 +33,8 @@ pub struct Traffic {
     returned_at: i64,
     total: Counts,
     tables: BTreeMap<Table, Counts>,
+    /// The sites' homes whose roles have asked for rows or unique values of each table.
+    homes: BTreeMap<Table, BTreeSet<u64>>,
     /// The table, the start, and whether the row is another node's.
     pending: BTreeMap<Session, (Table, Millis, bool)>,
 }
@@ -53,12 +55,25 @@ impl Traffic {
         );
     }
 
+    pub fn note_home(&mut self, request: &Request, home: u64) {
+        let table = table_of(request);
+        if home != 0
+            && matches!(
+                names::Kind::of(&table),
+                names::Kind::Row | names::Kind::Value
+            )
+        {
+            self.homes.entry(table).or_default().insert(home);
+        }
+    }
+
     pub fn note_reply(&mut self, session: Session, is_deadlock: bool, now: Millis) {
         let Some((table, since, has_travelled)) = self.pending.remove(&session) else {
             return;
         };
         if self.tables.len() >= COUNTED_MAX {
             self.tables.clear();
+            self.homes.clear();
         }
         for counts in [&mut self.total, self.tables.entry(table).or_default()] {
             counts.requests += u64::from(has_travelled);
@@ -154,7 +169,14 @@ fn describe(locks: &mut Locks<impl Server>, traffic: &Traffic) -> Json {
         .collect();
     tables.sort_by_key(|(_, it)| Reverse(it.requests));
     let table = |(table, counts): (&Table, &Counts)| {
-        json::object(table_fields(table).into_iter().chain(counts.fields()))
+        let homes = traffic.homes.get(table).into_iter().flatten();
+        let homes = ("homes", json::array(homes.map(json::plain)));
+        json::object(
+            table_fields(table)
+                .into_iter()
+                .chain(counts.fields())
+                .chain([homes]),
+        )
     };
     let lists = [
         ("waiting", json::plain(requests.len())),

@@ -100,6 +100,8 @@ pub struct Slot {
     pub has_mail: AtomicBool,
     /// Its process ID while it may hold advisory locks beyond its transaction.
     pub advisory_pid: AtomicI32,
+    /// The number of the site's home that has admitted its transaction; 0 otherwise.
+    pub home: AtomicU64,
     /// The tables in which its transaction takes locks.
     pub tables: Filter,
     /// The locks that it is about to take in this server, as [`with_mode`] names them.

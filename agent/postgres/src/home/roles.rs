@@ -7,6 +7,7 @@ use crate::client::session::{column, scalar, sql};
 use crate::instance::writes::role_parameters;
 use pgaa_base::config::WriteSettings;
 use pgaa_core::doctor::HomeFacts;
+use pgaa_core::failover::home_lease::SiteId;
 
 impl Home {
     /// The roles that belong to several homes through their memberships, each with the settings that name those homes.
@@ -33,19 +34,36 @@ impl Home {
         scalar(sql.name, &session.row(&sql, &[&of_mesh, &of_sites]).await?)
     }
 
-    /// For `doctor`.
-    pub async fn check_roles(&self, writes: &WriteSettings) -> Result<HomeFacts, SqlError> {
+    /// For `doctor`. `lock_tables` are those of each server.
+    pub async fn check_roles(
+        &self,
+        writes: &WriteSettings,
+        lock_tables: &[String],
+    ) -> Result<HomeFacts, SqlError> {
         if !writes.has_site_lease() {
             return Ok(HomeFacts::default());
         }
         let lists = writes.site_roles.iter();
         let pairs = lists.flat_map(|(site, roles)| roles.iter().map(move |role| (site, role)));
         let (sites, roles): (Vec<_>, Vec<_>) = pairs.unzip();
+        let homes: Vec<_> = sites
+            .iter()
+            .map(|it| SiteId::of(it).0.to_string())
+            .collect();
         let shared = sql!("shared_tables");
         let tables = self
             .pool
             .pooled(Purpose::Long)
-            .rows(&shared, &[&sites, &roles, &self.pool.excluded_schemas])
+            .rows(
+                &shared,
+                &[
+                    &sites,
+                    &homes,
+                    &roles,
+                    &self.pool.excluded_schemas,
+                    &lock_tables,
+                ],
+            )
             .await?;
         Ok(HomeFacts {
             shared_roles: self.shared_roles(writes).await?,

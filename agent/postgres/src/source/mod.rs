@@ -336,6 +336,12 @@ impl Source {
         Ok(rows.into_iter().flatten().next().unwrap_or_default())
     }
 
+    /// The tables in which this server has asked other nodes for locks, as JSON.
+    pub async fn lock_tables(&self) -> Result<String, SourceError> {
+        self.query_text(include_str!("sql/source_lock_tables.sql"))
+            .await
+    }
+
     /// One definition that a server without the module must not copy; empty if there is none.
     pub async fn code_needing_module(&self) -> Result<String, SourceError> {
         self.query_text(include_str!("sql/source_code.sql")).await

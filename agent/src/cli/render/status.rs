@@ -1,6 +1,7 @@
 //! The whole status on a page.
 
 use super::{Page, Tint, backup, conflicts, members, proof, topology, unreplicated, words};
+use pgaa_core::cluster::record::EdgeState;
 use pgaa_core::finding::{Finding, FindingCode, Health};
 use pgaa_core::status::causes::{self, Cause};
 use pgaa_core::status::{EnforcedFor, LocalReport, Progress, StatusReport};
@@ -116,6 +117,9 @@ fn write_local_node(page: &mut Page, report: &StatusReport) {
     }
     page.paragraph("  ", Tint::Plain, &describe_availability(report, node));
     if let Some(text) = describe_home_and_copies(report) {
+        page.paragraph("  ", Tint::Plain, &text);
+    }
+    if let Some(text) = describe_site_loss(report) {
         page.paragraph("  ", Tint::Plain, &text);
     }
     for (tint, text) in describe_site_homes(report) {
@@ -274,6 +278,35 @@ fn describe_home_and_copies(report: &StatusReport) -> Option<String> {
         .chain(writer);
     let texts: Vec<String> = texts.collect();
     (!texts.is_empty()).then(|| texts.join("; "))
+}
+
+/// Which of this node's commits would be lost with its site. `None` unless another site has a server.
+fn describe_site_loss(report: &StatusReport) -> Option<String> {
+    let own = report
+        .members
+        .iter()
+        .find(|it| it.local && !it.site.is_empty())?;
+    let others = report.members.iter().filter(|it| it.site != own.site);
+    let others: Vec<_> = others.map(|it| it.node).collect();
+    others.first()?;
+    let edges = report.edges.iter().filter(|it| {
+        it.provider == own.node
+            && others.contains(&it.subscriber)
+            && it.state == EdgeState::Replicating
+    });
+    let is_copied = report.durability.as_ref().is_some_and(|it| it.spans_sites);
+    let lost = match edges.filter_map(|it| it.lag_ms).min() {
+        _ if is_copied => "no commit that has returned".to_owned(),
+        Some(lag_ms) => format!(
+            "this node's commits of the last {}",
+            words::format_lag(lag_ms)
+        ),
+        None => "this node's commits since another site has last received any".to_owned(),
+    };
+    Some(format!(
+        "the loss of the site {} would cost {lost}",
+        own.site
+    ))
 }
 
 /// A line for each site that has roles.

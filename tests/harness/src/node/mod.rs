@@ -351,6 +351,7 @@ impl Node {
         command
             .env("FAILPOINTS_DIR", self.file("failpoints"))
             .envs(crate::timers::environment())
+            .envs(crate::copies::environment(&self.config_file()))
             .envs(std::env::var("PGAA_TEST_LOG").map(|level| ("PGAA_LOG__LEVEL", level)))
             .arg("--config")
             .arg(self.config_file())

@@ -194,7 +194,7 @@ fn a_lock_of_another_site_holds_up_no_election() -> Result<()> {
             ensure!(idle[0].query("commit").is_err(), "the blocker has survived");
             idle[1].query("commit")?;
             await_answer(cluster, &[b, c], STATE, "99 101 100 100 100 100|11")?;
-            let events = b.order(&["events"])?;
+            let events = b.order(&["events", "-o", "json"])?;
             ensure!(
                 events.contains("held up the election of a home"),
                 "{events}"

@@ -7,6 +7,7 @@ use pgaa_harness::answers::{await_admin_answer, await_answer};
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::command::{clean, run};
 use pgaa_harness::node::{APPLICATION, Node, SITE_ROLES};
+use pgaa_harness::row_locks::with_row_locks;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::thread;
 use std::time::Duration;
@@ -275,5 +276,49 @@ fn a_role_moves_with_all_its_commits_while_a_third_site_writes_on() -> Result<()
             );
         }
         Ok(())
+    })
+}
+
+#[test]
+fn doctor_names_the_tables_that_two_sites_write_in_any_way() -> Result<()> {
+    with_row_locks(|| {
+        play_with(2, "", |cluster, servers| {
+            let (a, b) = (servers[0], servers[1]);
+            a.application_sql(
+                "create table parent (id int primary key); insert into parent values (1); grant all on parent to app_site1;
+                 create table by_view (id int primary key); create view window_on as table by_view; grant all on window_on to app_site1;
+                 create table by_function (id int primary key);
+                 create function add_row() returns void language sql security definer as 'insert into public.by_function values (1)';
+                 create table by_cascade (id int primary key references parent on delete cascade); insert into by_cascade values (1);
+                 create table of_one (id int primary key); grant all on by_view, by_function, by_cascade, of_one to app_site0;
+                 create table of_each (tenant name, id int, primary key (tenant, id)); create policy own on of_each using (tenant = current_user);
+                 create table by_setting (tenant text primary key); create policy own on by_setting using (tenant = current_setting('app.tenant'));
+                 create table by_index (id serial primary key, tenant name, mail text unique); create policy own on by_index using (tenant = current_user);
+                 alter table of_each enable row level security; alter table by_setting enable row level security;
+                 alter table by_index enable row level security; grant all on of_each, by_setting, by_index to app_site0, app_site1",
+            )?;
+            await_answer(cluster, servers, "select count(*) from by_cascade", "1")?;
+            let names = |tables: &str| {
+                let said = String::from_utf8(a.ask(&["doctor", "-o", "json"])?.stdout)?;
+                ensure!(
+                    said.contains(&format!("can conflict: {tables}\"")),
+                    "{said}"
+                );
+                Ok(())
+            };
+            names("public.by_index, public.by_setting")?;
+            a.application_sql("drop table by_index, by_setting")?;
+            run_as(
+                0,
+                a,
+                "insert into of_one values (1); insert into of_each values (current_user, 1)",
+            )?;
+            run_as(
+                1,
+                b,
+                "insert into of_each values (current_user, 1); insert into window_on values (1); select add_row(); delete from parent",
+            )?;
+            names("public.by_cascade, public.by_function, public.by_view")
+        })
     })
 }

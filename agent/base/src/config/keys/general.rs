@@ -408,10 +408,11 @@ pub(super) const KEYS: &[ConfigKey] = &[
             min: 1,
             max: NODES_MAX,
         },
-        Default::Integer(1),
+        Default::Unset("2 if another server is in the same site, and else 1"),
         "2",
         "How many nodes, including this one, must have a commit before it returns to the application. With 1, \
-         replication is asynchronous.",
+         replication is asynchronous. If it is unset, only a server of the same site counts, it confirms when it has \
+         stored the commit, and commits are not strict.",
     ),
     define_key(
         "durability.confirm",

@@ -2,6 +2,7 @@
 //! commits as incidents.
 
 use super::sends_changes;
+use crate::failover::durability;
 use crate::failover::pings::home_pace;
 use crate::failover::sickness::health_of;
 use crate::local::providers;
@@ -145,7 +146,7 @@ async fn has_received(node: &FailoverContext, member: NodeId) -> anyhow::Result<
     );
     // The spool of a stream without an apply worker counts only with synchronous copies. Without them no commit was guaranteed to survive a
     // failover, so a transaction that keeps failing must not block one.
-    let has_copies = node.settings.policy.durability.copies > 1;
+    let has_copies = durability::has_copies(node);
     let own = node
         .postgres
         .replication
@@ -170,10 +171,7 @@ async fn has_received(node: &FailoverContext, member: NodeId) -> anyhow::Result<
 /// How far this node has the changes of these members, according to the last observation. With synchronous copies, changes in the spool
 /// count too.
 pub fn received_of(node: &FailoverContext, members: &[NodeId]) -> Positions {
-    let (facts, has_copies) = (
-        node.server.last_facts(),
-        node.settings.policy.durability.copies > 1,
-    );
+    let (facts, has_copies) = (node.server.last_facts(), durability::has_copies(node));
     let received = |member: &NodeId| {
         let provider = provider_name(node, *member).ok()?;
         let mut subscriptions = facts.as_ref()?.subscriptions.values();

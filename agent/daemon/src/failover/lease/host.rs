@@ -1,7 +1,7 @@
 //! This node as the protocol in `pgaa_core::failover::home_lease` sees it. Makes no choices.
 
 use crate::failover::drain::await_poolers;
-use crate::failover::{pings, sickness::health_of};
+use crate::failover::{durability, pings, sickness::health_of};
 use crate::local::{blockers::end_blockers, providers};
 use crate::state::agent::AgentState;
 use crate::state::context::FailoverContext;
@@ -486,7 +486,7 @@ impl HomeLeaseHost for LeaseHost<'_> {
             .node
             .postgres
             .replication
-            .spooled_positions(policy.durability.copies > 1);
+            .spooled_positions(durability::has_copies(self.node));
         self.by_member(&ok_or_log("reading the spools", spooled.await)?, None)
     }
 

@@ -250,6 +250,8 @@ impl Worker {
                 self.locks.server.slots.insert(session, index);
                 self.traffic
                     .note_request(session, &request, self.locks.node(), now);
+                self.traffic
+                    .note_home(&request, slots()[index].home.load(SeqCst));
                 self.locks.request(session, request);
             }
         }

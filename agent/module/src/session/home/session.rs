@@ -2,6 +2,7 @@
 
 use super::roles::{self, Belonging, Users};
 use super::{MESH, SHARED, Term, displaced, ties};
+use crate::locks;
 use crate::mesh::mark::{self, Admission};
 use crate::mesh::wal_message;
 use crate::pg::tree::Tree;
@@ -101,6 +102,7 @@ fn admit(home: u64) -> Transaction {
         // SAFETY: as DISCARD SEQUENCES. Values that were cached in an earlier term are lower than another home's.
         unsafe { ResetSequenceCaches() };
     }
+    locks::note_home(home);
     Transaction::Admitted(term)
 }
 
@@ -217,6 +219,9 @@ fn on_transaction(event: XactEvent::Type) {
     {
         // SAFETY: a variable of this process.
         unsafe { (*READ_ONLY).reset_val = false };
+        if TRANSACTION.get() != Transaction::Unfenced {
+            locks::note_home(MESH);
+        }
         let awaits_copies = matches!(TRANSACTION.get(), Transaction::Committing(_));
         if event != XactEvent::XACT_EVENT_COMMIT || !awaits_copies {
             ties::end_transaction();

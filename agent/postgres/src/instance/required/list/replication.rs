@@ -114,11 +114,16 @@ impl List<'_> {
             &streaming_kb.to_string(),
             "durability.streaming_kb",
         );
-        if self.inputs.settings.policy.durability.copies < 2 {
+        let policy = self.inputs.settings.policy.durability;
+        let is_stated = policy.copies > 1;
+        if !is_stated && !(policy.wants_local_copy && self.inputs.confirms_stored) {
             return;
         }
         let theirs = self.foreign("synchronous_standby_names");
         if let Some(set) = theirs.filter(|set| !set.value.trim().is_empty()) {
+            if !is_stated {
+                return;
+            }
             let why = format!(
                 "synchronous_standby_names is set at {}; it stays as it is, and durability.copies has no effect",
                 set.location()
@@ -127,19 +132,22 @@ impl List<'_> {
             self.note("durability", why, remedy);
             return;
         }
-        self.add(
-            "synchronous_commit",
-            Some("remote_write".to_owned()),
-            Rule::OneOf(["remote_write", "on"].map(String::from).to_vec()),
-            "commits wait for their copies",
-        );
+        // The default copy yields to an operator who has turned the wait off.
+        if is_stated {
+            self.add(
+                "synchronous_commit",
+                Some("remote_write".to_owned()),
+                Rule::OneOf(["remote_write", "on"].map(String::from).to_vec()),
+                "commits wait for their copies",
+            );
+        }
         let confirm = if self.inputs.confirms_stored {
             "stored"
         } else {
             "applied"
         };
         self.require_exactly("pgaa.confirm", confirm, "durability.confirm");
-        if self.inputs.settings.policy.durability.strict {
+        if is_stated && policy.strict {
             self.require_exactly(
                 "pgaa.strict_copies",
                 "on",
