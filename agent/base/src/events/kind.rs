@@ -127,7 +127,7 @@ pub enum EventKind {
     SchemaLeaseLost,
     /// An operator ran `schema allow-without`.
     SchemaWithout,
-    /// A transaction blocked another node's schema change for longer than `postgres.schema_wait_s`, and was terminated.
+    /// A transaction blocked another node's schema change for longer than `postgres.schema_wait_s`, or the election of a home, and was terminated.
     TransactionEnded,
     /// Rows that were written during another node's schema change had to be altered or removed to fit it.
     /// `pgaa.repairs` on this node has the original rows.
