@@ -17,6 +17,10 @@ fn a_failover_waits_for_the_replay_and_says_so() -> Result<()> {
         &format!("[writes]\nmode = \"home\"\n{STORED}"),
         |cluster, [home, ahead, behind]| {
             let locks = block_workers(home, &[ahead, behind])?;
+            // They stand for a long replay. An election would end any other session's lock.
+            for session in &locks {
+                session.query("set application_name = 'pgaa-agent'")?;
+            }
             cluster.net.cut(home.name(), behind.name())?;
             let expected = fill(home, 50, 100)?;
             destroy(cluster, home)?;
