@@ -3,6 +3,7 @@
 //! It runs beside the lease's keeper, which may be waiting for that very transaction.
 
 use super::lease::{ClaimContext, vote_of};
+use super::report::{in_words, missing_majority};
 use crate::state::context::SchemaContext;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use pgaa_core::schema::lease::{Announcement, Term};
@@ -19,6 +20,9 @@ const POLL_MAX: Duration = Duration::from_millis(20);
 
 /// How long the answers are awaited before the members are asked again.
 const ROUND: Duration = Duration::from_secs(4);
+
+/// The delay after a round without a majority.
+const RETRY: Duration = Duration::from_millis(200);
 
 /// Runs until an error. `held` is the lease that this node has.
 pub(super) async fn announce_commits(
@@ -37,12 +41,23 @@ pub(super) async fn announce_commits(
                 node.postgres.ddl.note_announced(ticket).await?;
                 POLL_MIN
             } else {
-                POLL_MAX
+                explain_wait(node).await?;
+                sleep(RETRY).await;
+                POLL_MIN
             };
         }
         sleep(pause).await;
         pause = pause.mul_f32(1.125).min(POLL_MAX);
     }
+}
+
+/// Leaves the hint for the commit's error.
+async fn explain_wait(node: &SchemaContext) -> anyhow::Result<()> {
+    if let Some((obstacle, roster)) = missing_majority(node).zip(node.cluster.roster()) {
+        let text = in_words(&obstacle, &roster);
+        node.postgres.ddl.note_schema_obstacle(&text).await?;
+    }
+    Ok(())
 }
 
 async fn store_on_majority(node: &Arc<SchemaContext>, announcement: Announcement) -> bool {

@@ -48,7 +48,7 @@ pub fn allow_without(node: &SchemaContext, wanted: &str) -> anyhow::Result<ActOu
 }
 
 /// The members that don't answer, where those that do are no majority.
-fn missing_majority(node: &SchemaContext) -> Option<LeaseObstacle> {
+pub(super) fn missing_majority(node: &SchemaContext) -> Option<LeaseObstacle> {
     let reach = node.cluster.reach(node.clocks.mono());
     let without = waived_members(node);
     let mut counted = voting_members(node);

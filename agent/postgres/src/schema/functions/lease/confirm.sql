@@ -33,6 +33,11 @@ BEGIN
     END LOOP;
     IF term = 0 AND (SELECT u.last_value < 0 FROM pgaa.schema_lease_until AS u) THEN
         RETURN;
+    ELSIF pg_catalog.clock_timestamp() >= began + interval '30 s' THEN
+        RAISE EXCEPTION USING
+            ERRCODE = 'serialization_failure',
+            MESSAGE = 'the schema can''t be changed now: no majority has confirmed the schema lease within 30 s',
+            HINT = pgaa.schema_lease_hint();
     END IF;
     RAISE EXCEPTION USING
         ERRCODE = 'serialization_failure',
