@@ -55,7 +55,7 @@ const MADE: &str = "
 /// Has each node keep its roles to itself from now on.
 const KEPT: &str = "
     delete from pgaa.role_here where name in ('clerk', 'boss');
-    insert into pgaa.role_kept values ('clerk'), ('boss'), ('guest')";
+    insert into pgaa.role_kept values ('clerk'), ('boss'), ('guest'), ('')";
 
 /// One difference of each kind on one node or two, and how it is named: with a letter for each of
 /// a, b, c.

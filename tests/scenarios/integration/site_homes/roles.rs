@@ -190,7 +190,8 @@ fn a_role_gets_no_second_home() -> Result<()> {
             "The home is a",
         )?;
         await_writer(cluster, 1, b)?;
-        ensure!(fetch(b, 7434, "/home/site")? == "yes" && fetch(b, 7434, "/home")? == "no");
+        let probed = [fetch(b, 7434, "/home/site")?, fetch(b, 7434, "/home")?];
+        ensure!(probed == ["yes", "no"], "{probed:?}");
 
         // No guard runs in another database.
         a.sql_in("postgres", "grant app_site1 to app_site0")?;
