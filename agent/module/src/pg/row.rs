@@ -2,7 +2,6 @@
 
 use super::Relation;
 use pgrx::pg_sys::{self, Datum, Oid, ScanKeyData};
-use std::num::NonZeroUsize;
 use std::ptr::null_mut;
 
 /// A row of an open table. It can't outlive the table, or the trigger call or scan that has produced it.
@@ -112,10 +111,29 @@ impl<'a> Row<'a> {
 
     /// `None` for null, and if the table has no such column.
     pub fn datum(self, column: i16) -> Option<Datum> {
-        let column = NonZeroUsize::new(column.try_into().ok()?)
-            .filter(|it| it.get() <= self.table.column_count())?;
-        // SAFETY: the table has this column.
-        unsafe { pgrx::heap_getattr_raw(self.tuple, column, self.table.descriptor()) }
+        // Not heap_getattr(), which calls a function that earlier minor versions lack. That checks only composite values.
+        unsafe extern "C-unwind" {
+            fn heap_attisnull(row: pg_sys::HeapTuple, column: i32, all: pg_sys::TupleDesc) -> bool;
+            fn nocachegetattr(row: pg_sys::HeapTuple, column: i32, all: pg_sys::TupleDesc)
+            -> Datum;
+            fn getmissingattr(all: pg_sys::TupleDesc, column: i32, is_null: &mut bool) -> Datum;
+        }
+        let number = usize::try_from(column).ok()?;
+        (1..=self.table.column_count())
+            .contains(&number)
+            .then_some(())?;
+        let stored = u32::from(self.header().t_infomask2) & pg_sys::HEAP_NATTS_MASK;
+        let (column, all) = (column.into(), self.table.descriptor());
+        // SAFETY: the table has this column. The row is only read if it has a value there.
+        unsafe {
+            if number > stored as usize {
+                let mut is_null = true;
+                let value = getmissingattr(all, column, &mut is_null);
+                return (!is_null).then_some(value);
+            }
+            (!heap_attisnull(self.tuple, column, all))
+                .then(|| nocachegetattr(self.tuple, column, all))
+        }
     }
 }
 
