@@ -57,6 +57,9 @@ fn a_paused_machine_records_it() -> Result<()> {
         make_table(yard, &all)?;
         let [_, _, c] = yard.each()?;
         all.iter().try_for_each(|machine| begin_load(machine))?;
+        yard.eventually(seconds(30), "c has committed", || {
+            c.run("test", &["-s", super::ACKNOWLEDGED]).map(drop)
+        })?;
         c.freeze(true)?;
         // The length of the pause is the scenario.
         sleep(seconds(20));
