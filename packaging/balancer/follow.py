@@ -29,7 +29,7 @@ STOPPED, RUNNING = "0", "2"
 
 config = json.loads(Path(sys.argv[1]).read_text())
 cipher, directory = AESGCM(bytes.fromhex(config["key"])), Path(config["directory"])
-stored = directory / "mesh.json"
+stored, pem = directory / "mesh.json", directory / "pooler.pem"
 mesh: Json = json.loads(stored.read_text()) if stored.exists() else config["mesh"]
 stamps: dict[str, str] = {}
 # The hosts that HAProxy leads to, and those that PgBouncer may have connections to.
@@ -95,6 +95,17 @@ def known_hosts() -> set[str]:
     return hosts
 
 
+def reload_pooler(is_renewed: bool) -> None:
+    """Keeps the server connections, because PgBouncer can't open any for a role whose password has just been set."""
+    # Before 1.24 a reload closes them, unless the certificate can't be read. PgBouncer then keeps the one that it has.
+    if is_renewed or any(it["version"] >= "PgBouncer 1.24" for it in pgbouncer("SHOW VERSION")):
+        pgbouncer("RELOAD")
+    else:
+        hidden = pem.rename(directory / "hidden")
+        pgbouncer("RELOAD")
+        hidden.rename(pem)
+
+
 def follow_mesh() -> None:
     """The node that takes the writes is right. Any other may be out of date, so it can only add servers."""
     global mesh
@@ -109,10 +120,11 @@ def follow_mesh() -> None:
                 latest["servers"] = list({(it["host"], it["port"]): it for it in servers}.values())
             if latest != mesh:
                 store(stored, json.dumps(mesh := latest))
-            for name, file in answers[0]["files"].items():
-                store(directory / Path(name).name, file["text"])
-                pgbouncer("RELOAD")
-                stamps[name] = file["stamp"]
+            if files := answers[0]["files"]:
+                for name, file in files.items():
+                    store(directory / Path(name).name, file["text"])
+                    stamps[name] = file["stamp"]
+                reload_pooler(pem.name in files)
         elif not was_silent:
             print("no node answers; if the mesh's network.balancer_key has changed, print this user-data again")
         was_silent = not answers

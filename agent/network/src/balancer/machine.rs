@@ -37,13 +37,15 @@ runcmd:
   - rm pooler.pem && systemctl enable pgaa-balancer && systemctl restart haproxy pgbouncer pgaa-balancer
 ";
 
-/// Shortens a file, because some clouds take only 16 KiB of user-data. It removes the lines that are comments, and indents by one space for
-/// each level.
+/// Shortens a file, because some clouds take only 16 KiB of user-data. It removes the lines that are comments and Python's return types, and
+/// indents by one space for each level.
 fn compact(text: &str) -> String {
     let shorten = |line: &str| {
         let code = line.trim_start();
         let is_code = !code.is_empty() && !code.starts_with('#') && !code.starts_with("\"\"\"");
-        is_code.then(|| " ".repeat((line.len() - code.len()) / 4) + code)
+        let signature = code.split_once(" -> ").filter(|_| code.starts_with("def "));
+        let kept = signature.map_or(code.to_owned(), |(head, _)| format!("{head}:\n"));
+        is_code.then(|| " ".repeat((line.len() - code.len()) / 4) + &kept)
     };
     text.split_inclusive('\n').filter_map(shorten).collect()
 }

@@ -86,15 +86,21 @@ fn the_pooler_keeps_its_connections_and_follows_restarts_and_passwords() -> Resu
             ensure!(through(host, "late:y", "verify-full")? == "late");
             Ok(())
         })?;
-        // PgBouncer opens no connection for the role until a client has logged in with the new password, so that comes next.
+        // PgBouncer opens no connection for the role until a client has logged in with the new password. It keeps those that it has.
         home(members)?.sql("alter role pooled password 'new'")?;
+        cluster.eventually(seconds(30), "the old password is refused", |_| {
+            is_refused(
+                through(host, "pooled:secret", "require"),
+                "authentication failed",
+            )
+        })?;
+        let changed = writers.clocks.mono();
+        cluster.eventually(seconds(20), "all go on writing", |_| {
+            writers.progress(changed, 200)
+        })?;
         cluster.eventually(seconds(30), "the new password works", |_| {
             through(host, "pooled:new", "verify-full").map(drop)
         })?;
-        is_refused(
-            through(host, "pooled:secret", "require"),
-            "authentication failed",
-        )?;
         is_refused(through(host, "pooled:new", "disable"), "SSL required")?;
         ensure!(!fs::read_to_string(host.file("pgbouncer").join("userlist.txt"))?.contains("boss"));
         // The clients that have logged in before stay, also on the next home.
