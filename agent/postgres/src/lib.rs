@@ -35,7 +35,6 @@ pub use ddl::changes::PastChange;
 pub use ddl::lease::{LeaseListener, LeaseObservation};
 pub use ddl::sequences::{SequenceCheck, SequenceFix};
 pub use home::HomeConnection;
-pub use home::NewTerm;
 pub use instance::gate::{admit_members, refresh_access, set_gate};
 pub use instance::hba::Gate;
 pub use instance::inspect::Inspector;

@@ -9,6 +9,9 @@ use crate::schema::order::{ChangeOrder, Diverged};
 /// The SQLSTATE of a schema change that waits for earlier ones, which have not come from their author.
 pub const EARLIER_MISSING: &str = "PGAA2";
 
+/// The SQLSTATE of a term that excludes a commit which this node can't undo.
+const NOT_UNDONE: &str = "PGAA3";
+
 /// `times` is how often it has failed, and `order` how its schema change relates to those that were run here.
 #[must_use]
 pub fn explain_failure(
@@ -19,8 +22,12 @@ pub fn explain_failure(
     let sqlstate = failure.sqlstate.as_str();
     let diverged = order
         .and_then(ChangeOrder::diverged)
+        .or((sqlstate == NOT_UNDONE).then_some(Diverged::Subscriber))
         .filter(|_| times > 1 && is_lasting(sqlstate));
     let why = match diverged {
+        Some(_) if sqlstate == NOT_UNDONE => {
+            "it needs a late commit undone, so this node is resynchronised"
+        }
         Some(Diverged::Provider) => {
             "its node was cut off when it changed the schema, and is resynchronised"
         }

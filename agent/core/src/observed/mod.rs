@@ -88,7 +88,7 @@ pub struct ApplyFailure {
     pub command: String,
     /// Is nothing more to be applied until a person has decided?
     pub halts: bool,
-    /// The end that has to be resynchronised, because schema changes of the two nodes conflict.
+    /// The end that has to be resynchronised, because schema changes of the two nodes conflict, or a late commit can't be undone.
     pub diverged: Option<Diverged>,
 }
 

@@ -370,7 +370,7 @@ fn edge_report(inputs: &Inputs<'_>, record: &NodeRecord) -> EdgeReport {
         ),
         true => (
             EdgeState::NeedsResync,
-            "schema changes of the two nodes conflict",
+            "a schema change or a late commit here conflicts with its changes",
         ),
         false if facts.is_some() && is_pending(inputs, record.node) => {
             (EdgeState::Down, "it was down when this node joined")
@@ -540,7 +540,9 @@ fn needs_resync(view: &View<'_>, provider: NodeId) -> Finding {
         text: if view.inputs.lifecycle.copy_from == Some(provider) {
             format!("an operator has requested a new copy from {name}; {what}")
         } else if record.is_some_and(|record| has_diverged(view.inputs, record)) {
-            format!("the schema here conflicts with a schema change of {name}; {what}")
+            format!(
+                "a schema change or a late commit here conflicts with the changes of {name}; {what}"
+            )
         } else {
             format!(
                 "{name} no longer retains the WAL that this node needs: changes are missing here; {what}"

@@ -83,7 +83,7 @@ context!(ClusterContext {
 
 context!(
     FailoverContext { failover: FailoverState, home_lease: HomeLeaseState }
-    FailoverHandles { copier: Copier, home: Home, instance: Instance, replication: Replication, rows: Rows }
+    FailoverHandles { copier: Copier, home: Home, instance: Instance, replication: Replication }
 );
 
 context!(ConfigContext {

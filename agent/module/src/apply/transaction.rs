@@ -3,12 +3,11 @@
 use super::retry::Failures;
 use crate::mesh::json::Json;
 use crate::mesh::mark::Mark;
-use crate::mesh::rule::Commit;
 use crate::rows::RowText;
 use pgrx::pg_sys::{self, Oid};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::ffi::{CStr, CString};
+use std::ffi::CStr;
 use std::rc::Rc;
 
 /// A qualified name, quoted where necessary.
@@ -28,9 +27,10 @@ pub struct ApplyTransaction {
     pub is_duplicate: bool,
     /// `None` between two messages.
     pub step: Option<Step>,
-    pub lateness: Lateness,
-    /// The row versions that may come from late commits of former homes of this transaction's site.
-    pub late_versions: Option<Rc<LateVersions>>,
+    /// Is it a [late commit](super::arrival::late_commit)? `None` until it changes a table of users.
+    pub is_late: Option<bool>,
+    /// How many of its changes are saved.
+    pub saved: i64,
     /// The tables whose rows aren't late. They are locked, so that holds until the transaction itself changes the schema.
     pub direct: BTreeMap<TableName, Oid>,
     /// How many late rows each table has had.
@@ -38,8 +38,6 @@ pub struct ApplyTransaction {
     /// The changes that will share a subtransaction, and their size.
     pub batch: Vec<Change>,
     pub batch_bytes: usize,
-    /// The logical messages of a late commit, until it is judged.
-    pub held_messages: Vec<(CString, Vec<u8>)>,
     /// The conflicts that are not stored yet, and their size.
     pub records: Vec<Json>,
     pub record_bytes: usize,
@@ -94,34 +92,6 @@ impl Change {
     }
 }
 
-/// Whether a former home has committed it too late: see `docs/design/late-commits.md`.
-#[derive(Clone, Copy, Default)]
-pub enum Lateness {
-    /// It has changed no table of users yet.
-    #[default]
-    Unknown,
-    Ordinary,
-    /// The transaction's author is the latest home of all roles.
-    OfHome,
-    Late(LateCommit),
-}
-
-#[derive(Clone, Copy)]
-pub struct LateCommit {
-    pub author: i64,
-    pub commit_lsn: i64,
-    /// The origin of the latest home.
-    pub home: u16,
-    /// The number of its changes so far.
-    pub held: i64,
-}
-
-/// The row versions that one of `origins` has written before the time `until`.
-pub struct LateVersions {
-    pub origins: Vec<u16>,
-    pub until: i64,
-}
-
 thread_local! {
     static CURRENT: RefCell<ApplyTransaction> = RefCell::default();
 }
@@ -136,20 +106,6 @@ pub fn try_with<T>(work: impl FnOnce(&mut ApplyTransaction) -> Option<T>) -> Opt
     CURRENT
         .try_with(|current| work(&mut *current.try_borrow_mut().ok()?))
         .ok()?
-}
-
-/// Is the one writer its author? Then a row that the author had not seen is of a late commit.
-pub fn is_of_home() -> bool {
-    with_current(|current| matches!(current.lateness, Lateness::OfHome))
-}
-
-/// May this row version come from a late commit of the current transaction's site? The caller must also check that the transaction's author
-/// had not seen the version.
-pub fn may_be_late(version: Commit) -> bool {
-    with_current(|current| {
-        let late = current.late_versions.as_ref();
-        late.is_some_and(|it| version.at < it.until && it.origins.contains(&version.origin))
-    })
 }
 
 /// Starts the local transaction, unless it is open. pglogical commits it.

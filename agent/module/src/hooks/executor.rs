@@ -65,7 +65,6 @@ unsafe extern "C-unwind" fn start_hook(query: *mut pg_sys::QueryDesc, flags: c_i
         home::fence_writes();
         queried::note_plan(&*(*query).plannedstmt);
         snapshot::renew_snapshot(query);
-        home::displaced::check_query(query);
         builtins::without_jit_if_wrapped((*(*query).plannedstmt).jitFlags != 0, || {
             snapshot::with_active(query, || {
                 home::with_home_hint(|| NEXT.unwrap_or(standard_ExecutorStart)(query, flags));

@@ -20,8 +20,10 @@ fn function_by_name(name: &[u8]) -> Option<Function> {
         b"applied_by_author" if worker::applies_for_mesh() => {
             crate::apply::order::applied_by_author
         }
-        b"admission" if worker::applies_for_mesh() => crate::apply::order::admission,
-        b"lock_home" => crate::apply::arrival::late_commit::lock_home,
+        b"lock_home" => crate::session::home::calls::lock_home,
+        b"start_undo_log" => crate::session::home::calls::start_undo_log,
+        b"admit_replay" => crate::session::home::calls::admit_replay,
+        b"schema_version" => crate::mesh::schema_version::schema_version,
         b"route_in_stream" if worker::applies_for_mesh() => {
             crate::apply::arrival::route::route_in_stream
         }
@@ -32,7 +34,8 @@ fn function_by_name(name: &[u8]) -> Option<Function> {
             crate::apply::order::applied_commit_us
         }
         b"move_row" => writer::calls::move_row,
-        b"read_row" => writer::calls::read_row,
+        b"lock_row" => writer::calls::lock_row,
+        b"has_row" => writer::calls::has_row,
         b"write_late_row" => writer::calls::write_late_row,
         b"unblock_index_builds" => crate::session::index_builds::unblock_index_builds,
         b"control_flow" => crate::session::flow::control_flow,

@@ -37,19 +37,19 @@ const NO_NODE: Node = 0;
 pub struct Admission {
     /// The number of the home.
     pub home: u64,
+    /// The key of its entry in `pgaa.undo_log`. A commit of 0.6.0 has other numbers here, which name no term.
     pub term: u64,
-    /// How many nodes had the transaction before its client got an answer.
-    pub copies: u64,
+    pub ticket: u64,
 }
 
 impl Admission {
     pub fn numbers(self) -> [u64; 3] {
-        [self.home, self.term, self.copies]
+        [self.home, self.term, self.ticket]
     }
 
     fn of_numbers(numbers: Vec<u64>) -> Option<Admission> {
-        let [home, term, copies] = numbers.try_into().ok()?;
-        Some(Admission { home, term, copies })
+        let [home, term, ticket] = numbers.try_into().ok()?;
+        Some(Admission { home, term, ticket })
     }
 
     pub fn text(self) -> String {

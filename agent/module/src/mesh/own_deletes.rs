@@ -25,8 +25,13 @@ pub unsafe fn select_change(decoded: DecodedChange) -> bool {
     unsafe {
         let (change, table) = (&*decoded.change, Relation::from_ptr(decoded.table));
         let follows_delete = FOLLOWS_DELETE.replace(change.action == REORDER_BUFFER_CHANGE_DELETE);
-        pg::name_text(&(*(*decoded.context).slot).data.name) != c"pgaa_deletes"
-            || follows_delete
+        if pg::name_text(&(*(*decoded.context).slot).data.name) != c"pgaa_deletes" {
+            return true;
+        }
+        if table.name() == c"undo_log" && table.schema() == worker::own_schema() {
+            return false;
+        }
+        follows_delete
             || !change.data.tp.oldtuple.is_null()
             || change.action == REORDER_BUFFER_CHANGE_DELETE
             || change.action == REORDER_BUFFER_CHANGE_INSERT

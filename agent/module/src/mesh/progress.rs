@@ -18,8 +18,6 @@ struct OriginProgress {
     committing: AtomicU64,
     /// How far the origin's own stream has come, by its marks.
     reached: AtomicU64,
-    /// The furthest position that another stream has waited for.
-    awaited: AtomicU64,
     /// Where its slot starts, if its last worker has found a gap before that; else 0.
     gap_end: AtomicU64,
     /// The local ID of its last transaction that has begun to commit; 0 if there was none.
@@ -154,19 +152,6 @@ pub fn while_listening<T>(origin: u16, wait: impl FnOnce() -> T) -> T {
 pub fn wake_waiters(origin: u16) {
     // SAFETY: the variable is initialised, and the function raises no error.
     unsafe { pg_sys::ConditionVariableBroadcast(condition_variable(origin)) }
-}
-
-/// A worker is about to wait for this position.
-pub fn announce_wait(origin: u16, position: u64) {
-    of_origin(origin).awaited.fetch_max(position, SeqCst);
-    wake_waiters(origin);
-}
-
-/// Waits until another worker waits for a position, for `time_ms` at most. Returns whether one does.
-pub fn await_waiter(origin: u16, position: u64, time_ms: i64) -> bool {
-    wait_until(origin, time_ms, || {
-        of_origin(origin).awaited.load(SeqCst) >= position
-    })
 }
 
 /// Waits until a position is visible, for `time_ms` at most. Returns whether it is.

@@ -37,6 +37,8 @@ impl Change {
 
 thread_local! {
     static INVALIDATIONS: Cell<u64> = const { Cell::new(0) };
+    /// The last result of [`current_version`], with that count.
+    static CURRENT: Cell<Option<(u64, String)>> = const { Cell::new(None) };
 }
 
 pub fn install() {
@@ -51,6 +53,23 @@ extern "C-unwind" fn on_invalidation(_argument: pg_sys::Datum, _table: pg_sys::O
 /// Rises whenever this process learns that a relation has changed.
 pub fn invalidation_count() -> u64 {
     INVALIDATIONS.get()
+}
+
+/// The [version](read_version) that the latest snapshot sees. Needs a transaction.
+pub fn current_version() -> String {
+    let now = invalidation_count();
+    let known = CURRENT.take().filter(|it| it.0 == now).map(|it| it.1);
+    // SAFETY: the snapshot is active.
+    let read = || pg::with_latest_snapshot(|| unsafe { read_version(pg_sys::GetActiveSnapshot()) });
+    let version = known.unwrap_or_else(read);
+    CURRENT.set(Some((now, version.clone())));
+    version
+}
+
+/// `pgaa.schema_version()`
+#[pg_guard]
+pub extern "C-unwind" fn schema_version(_call: pg::Call) -> pg_sys::Datum {
+    super::json::datum(current_version().as_bytes())
 }
 
 /// A JSON object: for each node that has changes, the numbers that are missing, as a multirange. Empty before migration 31.

@@ -77,3 +77,12 @@ pub fn run_unrelayed(work: impl FnOnce()) {
         leave_trigger();
     }
 }
+
+/// The form in which a saved message keeps its content.
+pub fn to_hex(content: &[u8]) -> String {
+    let digit = |value: u8| char::from(b"0123456789abcdef"[usize::from(value & 15)]);
+    content
+        .iter()
+        .flat_map(|byte| [digit(byte >> 4), digit(*byte)])
+        .collect()
+}

@@ -64,6 +64,12 @@ impl Relation {
         self.class().relkind.to_ne_bytes() == [pg_sys::RELKIND_RELATION]
     }
 
+    /// Has the current transaction created it?
+    pub fn is_new(&self) -> bool {
+        // SAFETY: the relation is open.
+        unsafe { (*self.as_ptr()).rd_createSubid != 0 }
+    }
+
     pub fn is_temporary(&self) -> bool {
         self.class().relpersistence.to_ne_bytes() == [pg_sys::RELPERSISTENCE_TEMP]
     }

@@ -174,6 +174,19 @@ impl<'a> Scan<'a> {
         unsafe { Scan::new(table, null_mut(), Oid::INVALID, &mut []) }
     }
 
+    /// Reads all rows that are committed now, and those of the current transaction.
+    pub fn latest(table: &'a Relation) -> Scan<'a> {
+        // SAFETY: the scan has no keys, and this snapshot is static.
+        unsafe {
+            Scan::new(
+                table,
+                &raw mut pg_sys::SnapshotSelfData,
+                Oid::INVALID,
+                &mut [],
+            )
+        }
+    }
+
     pub fn next_row(&mut self) -> Option<Row<'_>> {
         // SAFETY: the tuple is valid until the next call.
         unsafe {

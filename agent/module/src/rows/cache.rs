@@ -25,6 +25,8 @@ thread_local! {
     pub static REFERENCES: Cache<Rc<[Reference]>> = RefCell::default();
     /// The tables of our own whose triggers were checked.
     pub static CHECKED: Cache<()> = RefCell::default();
+    /// The tables that are in a replication set.
+    pub static REPLICATED: Cache<()> = RefCell::default();
     /// Only of the current transaction.
     static HISTORIES: RefCell<HashMap<pg_sys::Oid, History>> = RefCell::default();
 }
@@ -99,6 +101,7 @@ extern "C-unwind" fn on_invalidation(_argument: pg_sys::Datum, table: pg_sys::Oi
     let _ = UNIQUE_INDEXES.try_with(|all| forget(all, table));
     let _ = REFERENCES.try_with(|all| forget(all, table));
     let _ = CHECKED.try_with(|all| forget(all, table));
+    let _ = REPLICATED.try_with(|all| forget(all, table));
     let _ = HISTORIES.try_with(|all| forget(all, table));
 }
 

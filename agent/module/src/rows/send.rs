@@ -7,7 +7,7 @@ use super::cache::key_index;
 use super::merge;
 use super::message::{self, encode_row};
 use super::table::fits_partition;
-use super::table::{Table, Values};
+use super::table::{Column, Table, Values};
 use crate::mesh::scope::{self, Identity, Scope};
 use crate::mesh::worker;
 use crate::pg::{self, Call, Row, RowTrigger};
@@ -25,7 +25,10 @@ const OUTPUT: [(&CStr, &CStr); 6] = [
 ];
 
 /// No setting changes how these are printed.
-const PLAIN_TYPES: [pg_sys::Oid; 8] = [
+const PLAIN_TYPES: [pg_sys::Oid; 11] = [
+    pg_sys::BPCHAROID,
+    pg_sys::JSONOID,
+    pg_sys::JSONBOID,
     pg_sys::INT2OID,
     pg_sys::INT4OID,
     pg_sys::INT8OID,
@@ -34,6 +37,13 @@ const PLAIN_TYPES: [pg_sys::Oid; 8] = [
     pg_sys::VARCHAROID,
     pg_sys::UUIDOID,
     pg_sys::BOOLOID,
+];
+
+/// Only `DateStyle` changes how these are printed.
+const DATE_TYPES: [pg_sys::Oid; 3] = [
+    pg_sys::DATEOID,
+    pg_sys::TIMESTAMPOID,
+    pg_sys::TIMESTAMPTZOID,
 ];
 
 #[pg_guard]
@@ -101,20 +111,38 @@ pub fn emit_change(table: &Table, frees_key: bool, old: &Values<'_>, new: Option
                 .collect(),
         )
     };
-    let mut values = old.iter().chain(new.into_iter().flatten());
-    let needs_settings = values.any(|(column, _)| !PLAIN_TYPES.contains(&column.type_oid));
-    // SAFETY: copies a variable of this process.
-    let quotes_all = unsafe { pg_sys::quote_all_identifiers };
-    let message = pg::with_settings_level(true, || {
-        for (name, value) in OUTPUT {
-            if needs_settings || quotes_all && name == c"quote_all_identifiers" {
-                pg::set_parameter(name, value, pg_sys::GucAction::GUC_ACTION_SAVE);
-            }
-        }
+    let columns = old.iter().chain(new.into_iter().flatten()).map(|it| it.0);
+    let message = with_output_settings(columns, || {
         let name = pg::text_datum(&CString::new(table.relation.quoted_name()).unwrap_or_default());
         let [old, new] = [Some(old), new].map(|values| values.map(print));
         [Some(frees_key.into()), Some(name), old, new]
     });
     // SAFETY: the message has the types of its columns.
     unsafe { message::emit(message) };
+}
+
+/// Runs `print` so that any session reads the values of these columns back exactly.
+pub fn with_output_settings<'a, T>(
+    mut columns: impl Iterator<Item = &'a Column>,
+    print: impl FnOnce() -> T,
+) -> T {
+    // SAFETY: copies variables of this process.
+    let (quotes_all, is_iso) = unsafe {
+        (
+            pg_sys::quote_all_identifiers,
+            pg_sys::DateStyle == pg_sys::USE_ISO_DATES.cast_signed(),
+        )
+    };
+    let is_plain = |it: &Column| {
+        PLAIN_TYPES.contains(&it.type_oid) || is_iso && DATE_TYPES.contains(&it.type_oid)
+    };
+    if !quotes_all && columns.all(is_plain) {
+        return print();
+    }
+    pg::with_settings_level(true, || {
+        for (name, value) in OUTPUT {
+            pg::set_parameter(name, value, pg_sys::GucAction::GUC_ACTION_SAVE);
+        }
+        print()
+    })
 }

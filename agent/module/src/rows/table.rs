@@ -264,6 +264,15 @@ impl Column {
         }
     }
 
+    /// Is one of its values in the TOAST table?
+    pub fn is_external(&self, value: Option<pg_sys::Datum>) -> bool {
+        // SAFETY: a value of variable length begins with its header.
+        value.is_some_and(|it| {
+            self.length == Some(-1)
+                && unsafe { pg_sys::VARATT_IS_1B_E!(it.cast_mut_ptr::<pg_sys::varlena>()) }
+        })
+    }
+
     /// Do two rows of its table differ in it?
     pub fn differs(&self, one: Row, other: Row) -> bool {
         !self.is_same(one.datum(self.number), other.datum(self.number))

@@ -1,6 +1,7 @@
 //! Wraps the heap's functions that write or lock a row. So [locks hold across nodes](crate::locks), the module knows what a
 //! transaction writes, and a large job holds up no stream: see `docs/design/spool.md`.
 
+use super::home::undo_log;
 use super::job_pace::keep_pace;
 use super::mesh_locks::after_write;
 use crate::locks::heap::{self, Wanted};
@@ -13,7 +14,7 @@ use pgrx::pg_sys::{
     self, CommandId, ItemPointer, LockTupleMode, LockWaitPolicy, Relation, TM_FailureData,
     TM_Result,
 };
-use std::ffi::{c_int, c_void};
+use std::ffi::{c_char, c_int, c_void};
 use std::sync::atomic::Ordering::Relaxed;
 
 /// An argument that is only passed on.
@@ -60,7 +61,11 @@ pub fn install() {
             before_insert(table);
             let options = options | rewrite_options(table.class());
         } then |_outcome| {
-            after_write(table, &[row], None)
+            after_write(table, &[row], None);
+            undo_log::log_inserts(table, &[row]);
+        }),
+        wrap!(tuple_complete_speculative(table: Relation, row: Slot, token: u32, is_kept: bool) {} then |_outcome| {
+            undo_log::log_inserts(table, is_kept.then_some(row).as_slice())
         }),
         wrap!(tuple_insert_speculative(table: Relation, row: Slot, command: CommandId, options: c_int, bulk: Pointer, token: u32) {
             before_insert(table);
@@ -71,7 +76,9 @@ pub fn install() {
             before_insert(table);
         } then |_outcome| {
             // SAFETY: the caller passes so many rows.
-            after_write(table, unsafe { std::slice::from_raw_parts(rows, count as usize) }, None)
+            let rows = unsafe { std::slice::from_raw_parts(rows, count as usize) };
+            after_write(table, rows, None);
+            undo_log::log_inserts(table, rows);
         }),
         wrap!(tuple_update(
             table: Relation, place: ItemPointer, row: Slot, command: CommandId, snapshot: Pointer, crosscheck: Pointer,
@@ -87,6 +94,9 @@ pub fn install() {
             if outcome == TM_Result::TM_Ok && unsafe { *indexes } != UpdatedIndexes::default() {
                 after_write(table, &[row], Some(old));
             }
+            if outcome == TM_Result::TM_Ok {
+                undo_log::log_removal(table, old, Some(row));
+            }
             outcome
         }),
         wrap!(tuple_delete(
@@ -98,10 +108,25 @@ pub fn install() {
                 moves::note_delete(table);
             }
             // SAFETY: the caller passes a place.
-            heap::enter(table, &Wanted::write(unsafe { *place }, None));
+            let old = unsafe { *place };
+            heap::enter(table, &Wanted::write(old, None));
         } then |outcome| {
             acquire::leave();
+            if outcome == TM_Result::TM_Ok {
+                undo_log::log_removal(table, old, None);
+            }
             outcome
+        }),
+        #[cfg(feature = "pg15")]
+        wrap!(relation_set_new_filenode(table: Relation, file: Pointer, persistence: c_char, frozen: Pointer, multi: Pointer) {
+            undo_log::log_truncate(table);
+        }),
+        #[cfg(not(feature = "pg15"))]
+        wrap!(relation_set_new_filelocator(table: Relation, file: Pointer, persistence: c_char, frozen: Pointer, multi: Pointer) {
+            undo_log::log_truncate(table);
+        }),
+        wrap!(relation_nontransactional_truncate(table: Relation,) {
+            undo_log::log_truncate(table);
         }),
         wrap!(tuple_lock(
             table: Relation, place: ItemPointer, snapshot: Pointer, row: Pointer, command: CommandId, mode: LockTupleMode::Type,

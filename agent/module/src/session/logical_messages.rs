@@ -6,8 +6,9 @@ use crate::mesh::own_function::{call_with, find_own_function};
 use crate::mesh::scope::Identity;
 use crate::mesh::{mark, wal_message, worker};
 use crate::pg::{self, Call};
-use pgrx::pg_guard;
+use crate::session::home::undo_log;
 use pgrx::pg_sys::{self, Datum};
+use pgrx::{FromDatum, pg_guard};
 
 // Not pgrx's wrapper, which would raise errors again without their position and context.
 unsafe extern "C-unwind" {
@@ -21,7 +22,21 @@ pub unsafe extern "C-unwind" fn emit_message(call: Call) -> Datum {
         if is_duplicate(call) {
             return pg_sys::XactLastRecEnd.into();
         }
+        log_for_undo(call);
         pg_logical_emit_message_bytea(call)
+    }
+}
+
+/// # Safety
+///
+/// The call must be one of that function.
+#[pg_guard]
+unsafe extern "C-unwind" fn log_for_undo(call: Call) {
+    // SAFETY: the function is strict. The prefix is a text, and the content a text or a bytea.
+    let [prefix, content] = [1, 2]
+        .map(|index| unsafe { <&[u8]>::from_datum(call.value(index), false) }.unwrap_or_default());
+    if call.value(0).value() != 0 && !prefix.starts_with(b"pgaa.") {
+        undo_log::log_message(prefix, content);
     }
 }
 

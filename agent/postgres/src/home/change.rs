@@ -25,11 +25,6 @@ impl Home {
         self.holds(sql!("has_lease_functions")).await
     }
 
-    /// Is a late commit still to be published or undone here?
-    pub async fn has_partial_commit(&self) -> Result<bool, SqlError> {
-        self.holds(sql!("has_partial_commit")).await
-    }
-
     /// Has this node applied the end of the last term, and with it its ranges?
     pub async fn has_divided_sequences(&self) -> Result<bool, SqlError> {
         self.holds(sql!("has_divided")).await

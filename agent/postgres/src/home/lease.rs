@@ -17,21 +17,8 @@ use uuid::Uuid;
 /// No phase: `pgaa.enter_home_phase` only reads.
 const READ: i64 = 9;
 
-/// A term for which this node is about to take writes. Nodes are given by their numbers in the schema `pgaa`.
-#[derive(Debug, Clone)]
-pub struct NewTerm {
-    /// The term.
-    pub term: u64,
-    /// The former home.
-    pub former: Option<i64>,
-    /// The servers that have not reported their WAL position to the election.
-    pub unfenced: Vec<i64>,
-    /// Has an operator overruled the former home?
-    pub is_forced: bool,
-}
-
 /// The number by which the server knows a home.
-fn number_of(key: &HomeKey) -> i64 {
+pub(super) fn number_of(key: &HomeKey) -> i64 {
     key.site().map_or(0, |it| SiteId::of(it).0.cast_signed())
 }
 
@@ -42,7 +29,7 @@ fn phase_from_sql(number: i64) -> Phase {
 }
 
 impl Home {
-    async fn call_for<T: for<'a> tokio_postgres::types::FromSql<'a>>(
+    pub(super) async fn call_for<T: for<'a> tokio_postgres::types::FromSql<'a>>(
         &self,
         sql: &Sql,
         parameters: &[&(dyn ToSql + Sync)],
@@ -129,27 +116,6 @@ impl Home {
             &[&term, &number, &length, &home, &is_of_site],
         )
         .await
-    }
-
-    /// Does this node have only a part of a late commit of this home?
-    pub async fn has_displaced_commit(&self, key: &HomeKey) -> Result<bool, SqlError> {
-        self.call_for(&sql!("has_displaced"), &[&number_of(key)])
-            .await
-    }
-
-    /// Records that this node is about to open its term. Fails while it has a part of a late commit.
-    pub async fn begin_term(&self, key: &HomeKey, new: &NewTerm) -> Result<(), SqlError> {
-        let (session, home, term) = (
-            self.pool.pooled(Purpose::Record),
-            number_of(key),
-            new.term.cast_signed(),
-        );
-        let parameters: [&(dyn ToSql + Sync); 5] =
-            [&home, &term, &new.former, &new.unfenced, &new.is_forced];
-        session
-            .row(&sql!("begin_term"), &parameters)
-            .await
-            .map(drop)
     }
 }
 

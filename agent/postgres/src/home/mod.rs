@@ -2,11 +2,10 @@
 
 mod change;
 mod hand_over;
+mod late_commits;
 mod lease;
 mod probe;
 mod roles;
-
-pub use lease::NewTerm;
 
 use super::client::error::SqlError;
 use super::client::purpose::Purpose;

@@ -115,23 +115,13 @@ impl Rows {
         Ok(())
     }
 
-    /// Is a late commit still to be published or undone here? See `docs/design/late-commits.md`.
-    pub async fn is_withdrawing(&self) -> Result<bool, SqlError> {
-        let sql = sql!("withdrawals_due");
-        scalar(
-            sql.name,
-            &self.pool.pooled(Purpose::Change).row(&sql, &[]).await?,
-        )
-    }
-
-    /// Publishes the late commits that this node has withdrawn.
-    pub async fn settle_withdrawals(&self) -> Result<(), SqlError> {
-        if self.is_withdrawing().await? {
-            // Not from the pool: code of users runs in it.
-            let session = self.pool.open(Purpose::Copy).await?;
-            session.row(&sql!("withdrawals_settle"), &[]).await?;
-        }
-        Ok(())
+    /// Has this node a late commit that its home has yet to replay? See `docs/design/late-commits.md`.
+    pub async fn has_pending_commits(&self) -> Result<bool, SqlError> {
+        let (sql, session) = (
+            sql!(shared "has_pending_commits"),
+            self.pool.pooled(Purpose::Change),
+        );
+        scalar(sql.name, &session.row(&sql, &[&None::<i64>]).await?)
     }
 
     /// The oldest undecided incidents, with this number or of this kind. Only one that is asked for by number has its lost row.

@@ -50,7 +50,7 @@ const FILES: &[Sql] = files![
     "home/lease",
     "home/probe",
     "home/mode",
-    "home/sites",
+    "home/terms",
     "home/roles",
     "sequences/blocks",
     "sequences/positions",
@@ -122,10 +122,10 @@ const MODULE_FILES: &[Sql] = files![
     "late/carry",
     "late/misfits",
     "merge/references",
-    "withdrawal/terms",
-    "withdrawal/judge",
-    "withdrawal/publish",
+    "withdrawal/changes",
     "withdrawal/undo",
+    "withdrawal/references",
+    "withdrawal/replay",
     "apply/adapt_statement",
     "apply/failed_statements",
     "apply/validation",
@@ -200,7 +200,11 @@ mod tests {
             for rest in migration.script.text.split("CREATE FUNCTION pgaa.").skip(1) {
                 let name = rest.split('(').next().unwrap();
                 let has_file = files.contains(&format!("CREATE OR REPLACE FUNCTION pgaa.{name}("));
-                assert!(has_file, "pgaa.{name}");
+                let retired = include_str!("functions/upgrade/retired.sql");
+                assert!(
+                    has_file || retired.contains(&format!(" {name},")),
+                    "pgaa.{name}"
+                );
             }
         }
     }

@@ -72,6 +72,7 @@ pub(super) const MIGRATIONS: &[Migration] = migrations![
     "0046_upgraded_members",
     "0047_sequence_blocks",
     "0048_announced_commits",
+    "0049_term_history",
 ];
 
 #[cfg(test)]

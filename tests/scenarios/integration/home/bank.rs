@@ -224,9 +224,7 @@ fn check(cluster: &Cluster, members: &[&Node], log: &Log, is_planned: bool) -> R
         let unexplained = node.sql(
             "select kind from pgaa.incident where kind <> 'withdrawn'
               union all select rule from pgaa.repairs
-              union all select conflict_type || ' ' || object_name from pgaa.conflict_history as c
-                         where conflict_type <> 'apply_error'
-                           and not exists (select from pgaa.withdrawn_commit where committed_at = c.local_commit_time)",
+              union all select conflict_type || ' ' || object_name from pgaa.conflict_history where conflict_type <> 'apply_error'",
         )?;
         ensure!(unexplained.is_empty(), "{}: {unexplained}", node.name());
         let withdrawn = node.sql("select count(*) from pgaa.incident")?;

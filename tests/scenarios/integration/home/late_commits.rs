@@ -34,9 +34,6 @@ const TABLES: &str = "
     create table paper (id int primary key, title text, body text); alter table paper alter body set storage external;
     insert into paper values (1, 'old', repeat('o', 9000))";
 
-/// A site's home merges these increments instead.
-const STOCK: &str = "public.stock (1)";
-
 /// Each with the reason why it is withdrawn, if it is.
 const LATE: &[(&str, &str)] = &[
     (
@@ -56,7 +53,7 @@ const LATE: &[(&str, &str)] = &[
     ),
     ("insert into note values (9); update log set what = 'lost' where what = 'contested'", "public.log is part of"),
     ("insert into note values (10); update altered set amount = 7 where id = 1", "public.altered (1)"),
-    ("update stock set sold = sold + 5", STOCK),
+    ("update stock set sold = sold + 5", ""),
     ("update paper set body = repeat('l', 9000)", "public.paper (1)"),
     (
         "insert into parent values (4); insert into child values (4, 4); insert into note values (11, 'whole');
@@ -85,7 +82,7 @@ const EXPECTED: &[(&str, &str)] = &[
     ("scratch", "(1,t) (2,) (3,f)"),
     ("spare", "(2)"),
     ("altered", "(1,10) (2,20)"),
-    ("stock", "(1,0,1) (2,1,0)"),
+    ("stock", "(1,5,1) (2,6,0)"),
     ("(select title, left(body, 1) from paper)", "(new,o)"),
 ];
 
@@ -115,7 +112,7 @@ fn fail_over<'a>(cluster: &Cluster, members: &[&'a Node]) -> Result<[&'a Node; 2
     Ok([old, new])
 }
 
-/// Reads the books on a node until `is_over`. It may be down or refuse a read, but shows no transfer in part.
+/// Reads the books on a node until `is_over`. It may be down, but shows no transfer in part.
 pub(super) fn audit(node: &Node, total: &str, is_over: &AtomicBool) -> Result<()> {
     let mut reads = 0;
     while !is_over.load(SeqCst) {
@@ -134,19 +131,11 @@ pub(super) fn audit(node: &Node, total: &str, is_over: &AtomicBool) -> Result<()
 }
 
 fn await_outcome(cluster: &Cluster, nodes: &[&Node]) -> Result<()> {
-    let merges = !nodes[0].status()?.home.site_roles.is_empty();
     for (table, rows) in EXPECTED {
-        let rows = if merges && *table == "stock" {
-            "(1,5,1) (2,6,0)"
-        } else {
-            rows
-        };
         let query = format!("select string_agg(t::text, ' ' order by t) from {table} as t");
         await_answer(cluster, nodes, &query, rows)?;
     }
-    let withdrawn = LATE
-        .iter()
-        .filter(|(_, reason)| !(reason.is_empty() || merges && *reason == STOCK));
+    let withdrawn = LATE.iter().filter(|(_, reason)| !reason.is_empty());
     let count = format!(": {}", withdrawn.clone().count());
     for node in nodes {
         cluster.eventually(RECOVERY_MAX, "it reports them", |_| {
@@ -232,26 +221,6 @@ fn a_late_commit_is_withdrawn_while_the_next_home_is_down() -> Result<()> {
         await_home(cluster, &rest)?;
         new.start_postgres()?;
         await_outcome(cluster, members)
-    })
-}
-
-#[test]
-fn reads_are_refused_while_a_commit_is_half_withdrawn() -> Result<()> {
-    play_with(ONE_COPY, |cluster, members, _| {
-        let home = await_home(cluster, members)?;
-        home.application_sql("create table item (id int primary key)")?;
-        let former = others(members, home)[0];
-        await_answer(cluster, &[former], "select count(*) from item", "0")?;
-        former.stop_agent()?;
-        let as_agent =
-            |sql: &str| former.sql_in("dbname=shop options='-c pgaa.agent_session=on'", sql);
-        as_agent("insert into pgaa.displaced_commit (relation) values ('public.item')")?;
-        for read in ["table item", "copy item to stdout"] {
-            former.refuses(read, "is being withdrawn")?;
-        }
-        as_agent("delete from pgaa.displaced_commit")?;
-        await_answer(cluster, &[former], "select count(*) from item", "0")?;
-        former.start_agent()
     })
 }
 

@@ -1,7 +1,9 @@
 //! `writes.site_roles`: each site's roles write on that site's home.
 
 mod failover;
+mod judge;
 mod roles;
+mod undo;
 
 use crate::failover::configure_routing;
 use crate::{ASSEMBLY_MAX, RECOVERY_MAX};

@@ -185,7 +185,8 @@ impl Answers {
         let is_handed_over = matches!(occasion, Occasion::Released(_))
             && former.is_some_and(|it| self.fenced(it).is_some())
             && self.of.values().all(|it| it.changed_in.is_none());
-        let writers = self.voters.iter().chain(&former).copied();
+        let writers: BTreeSet<&NodeId> = self.voters.iter().chain(&former).collect();
+        let is_missing = |it: &&&NodeId| !host.is_witness(***it) && !self.has_own_position(***it);
         TermStart {
             values: self.sequence_values(),
             succession: if is_handed_over {
@@ -193,11 +194,8 @@ impl Answers {
             } else {
                 self.succession(host, former)
             },
-            former,
-            unfenced: writers
-                .filter(|it| !host.is_witness(*it) && !self.has_own_position(*it))
-                .collect(),
-            is_forced: occasion == Occasion::Forced,
+            missing: (occasion != Occasion::Forced)
+                .then(|| writers.iter().filter(is_missing).count()),
         }
     }
 

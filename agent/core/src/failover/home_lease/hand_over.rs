@@ -29,11 +29,11 @@ pub(super) async fn successor_in_own_site(
         Reply::OtherMode | Reply::Silent => None::<HomeResponse>,
     };
     let exchange = async {
-        // This node first applies the successor's changes, and so judges the successor's late commits. The successor must have undone the
-        // withdrawn commits before it writes again.
+        // This node first replays the successor's late commits, so that the writes after the return don't conflict with them.
         let theirs = *ask(HomeRequest::Fence).await?.positions?.get(&to)?;
         let own = || host.positions();
         catch_up(host, me, &[(to, theirs)].into(), own).await.ok()?;
+        (!host.has_pending_commits().await).then_some(())?;
         let (written, _) = host.fence().await?;
         let theirs = || positions_of(host, to);
         let caught_up = catch_up(host, to, &[(me, written)].into(), theirs).await;

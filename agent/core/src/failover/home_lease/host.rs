@@ -249,7 +249,8 @@ pub trait HomeLeaseHost {
     async fn spooled(&self) -> Option<Positions>;
     /// A position behind all commits of this node, which its subscribers will reach, and the values of its sequences.
     async fn fence(&self) -> Option<(Lsn, String)>;
-    /// Marks the commits of former homes that follow as late, and advances the local sequences to these values, or beyond them.
+    /// Records the term, which makes late all commits of former homes that this node lacks. Then
+    /// advances the local sequences to these values, or beyond them.
     async fn begin_term(&self, start: TermStart) -> Option<()>;
 
     /// Ends the transactions whose locks block this node's streams. Returns whether there were any.
@@ -260,8 +261,8 @@ pub trait HomeLeaseHost {
     /// Records that writes continue on this node without a fence of the former home, whose unsent commits may still arrive.
     fn note_unfenced(&self, _former: NodeId) {}
 
-    /// Has this node applied only a part of a late commit of this home? If so, it can't begin a term.
-    async fn has_partial_commit(&self) -> bool {
+    /// Has this node late commits of this home that are yet to be replayed?
+    async fn has_pending_commits(&self) -> bool {
         false
     }
 
@@ -289,12 +290,9 @@ pub struct TermStart {
     pub values: Vec<String>,
     /// Do `values` cover all sequence values that were used?
     pub succession: Succession,
-    /// The former home: the node that has handed the lease over, or else the node for which the winner voted before this election.
-    pub former: Option<NodeId>,
-    /// The servers that have not reported a position in their own WAL that covers all their commits.
-    pub unfenced: BTreeSet<NodeId>,
-    /// Has an operator overruled the former home? It may still take writes then.
-    pub is_forced: bool,
+    /// How many servers have not reported a position in their own WAL that covers all their commits. `None` if an operator has overruled
+    /// the former home, which may still take writes.
+    pub missing: Option<usize>,
 }
 
 /// How much a new home knows of the sequence values that were used.

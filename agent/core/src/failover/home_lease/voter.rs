@@ -262,7 +262,6 @@ pub async fn answer_request(
         HomeRequest::Poll => {
             has_left_lease(host).await;
             read_positions(host, &mut answer).await;
-            answer.able = answer.able && !host.has_partial_commit().await;
             answer.granted =
                 !is_serving && host.voter(|voter| voter.is_free(host.now())) == Some(true);
         }

@@ -267,7 +267,7 @@ fn a_node_whose_schema_change_is_refused_resynchronises_when_every_member_has_de
     world.says(3, 1, EdgeState::Down);
     assert_eq!(world.plan().actions, []);
     refuse(&mut world, 2);
-    world.waits("the schema here conflicts");
+    world.waits("a schema change or a late commit here conflicts");
     world.waits("changes of this node arrive on n3");
     refuse(&mut world, 3);
     assert_eq!(world.plan().actions, [Action::StartResync]);

@@ -108,10 +108,6 @@ async fn release(node: &FailoverContext, former: &WriteSettings) -> anyhow::Resu
 
 async fn take_own_ranges(node: &FailoverContext, release: &Release) -> anyhow::Result<()> {
     let home = &node.postgres.home;
-    ensure!(
-        !home.has_partial_commit().await?,
-        "a late commit of a former home is being withdrawn"
-    );
     if release.divider == Some(node.id()) && !home.has_divided_sequences().await? {
         let why = "it gives each node its own range of the sequences".to_owned();
         node.home_lease.update_change(|it| it.why = why);

@@ -17,11 +17,11 @@ use pgaa_core::failover::home_lease::{
     Reply, ServerLease, SiteId, TermStart, Voter, survives_any_site,
 };
 use pgaa_core::failover::sickness::{ServerHealth, Sickness};
-use pgaa_core::ids::{Lsn, NodeId, incarnation_number, pglogical_node_name};
+use pgaa_core::ids::{Lsn, NodeId, pglogical_node_name};
 use pgaa_core::status::SiteFailover;
 use pgaa_core::time::{Mono, Wall};
 use pgaa_network::peer::PeerError;
-use pgaa_postgres::{HomeConnection, NewTerm};
+use pgaa_postgres::HomeConnection;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::Arc;
@@ -425,11 +425,9 @@ impl HomeLeaseHost for LeaseHost<'_> {
             .await
     }
 
-    async fn has_partial_commit(&self) -> bool {
-        let displaced = self.node.postgres.home.has_displaced_commit(self.key());
-        self.key().site().is_some()
-            && !self.node.settings.policy.is_witness
-            && displaced.await.unwrap_or(true)
+    async fn has_pending_commits(&self) -> bool {
+        let pending = self.node.postgres.home.has_pending_commits(self.key());
+        pending.await.unwrap_or(true)
     }
 
     /// Does nothing during a drain, which already refuses the balancers of all homes.
@@ -514,14 +512,6 @@ impl HomeLeaseHost for LeaseHost<'_> {
             let sequences = self.node.postgres.home.sequence_values().await;
             return Some((Lsn::default(), ok_or_log("reading sequences", sequences)?));
         }
-        if self.key().site().is_some() {
-            // Publish the pending withdrawals before the position is read, because a former home that returns must undo its withdrawn
-            // commits before it writes. If this fails, the withdrawals are published later.
-            ok_or_log(
-                "the withdrawals",
-                self.node.postgres.rows.settle_withdrawals().await,
-            );
-        }
         let position = ok_or_log(
             "the fence",
             self.node.postgres.copier.insert_position().await,
@@ -556,24 +546,10 @@ impl HomeLeaseHost for LeaseHost<'_> {
 
     async fn begin_term(&self, start: TermStart) -> Option<()> {
         let term = self.state.vote().term;
-        let new = self.node.cluster.with_roster(|roster| {
-            // A node that was removed has no incarnation number. It must still be listed, so it gets -1.
-            let number = |node| {
-                roster
-                    .epoch(node)
-                    .map_or(-1, |it| incarnation_number(node, it).into())
-            };
-            NewTerm {
-                term,
-                former: start.former.map(number),
-                unfenced: start.unfenced.iter().copied().map(number).collect(),
-                is_forced: start.is_forced,
-            }
-        })?;
         let home = &self.node.postgres.home;
         ok_or_log(
             "beginning the term",
-            home.begin_term(self.key(), &new).await,
+            home.begin_term(self.key(), term, start.missing).await,
         )?;
         if *self.key() == HomeKey::Mesh {
             let followed = home.follow_sequences(&start.values, start.succession);

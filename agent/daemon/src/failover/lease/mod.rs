@@ -13,12 +13,14 @@ pub use report::lease_findings;
 use crate::local::providers;
 use crate::state::context::FailoverContext;
 use crate::state::home_lease::LeaseState;
+use crate::state::periodic::Job;
 use futures_util::future::join_all;
 use host::OTHER_MODE;
 use log::{debug, warn};
 use pgaa_base::config::WriteMode;
 use pgaa_base::deadlines::TimedAttempt;
 use pgaa_base::events::EventKind;
+use pgaa_core::cluster::lifecycle::Stage;
 use pgaa_core::failover::home::HomeKey;
 use pgaa_core::failover::home_lease::{self, HomeLeaseHost, HomeRequest, HomeResponse};
 use pgaa_core::ids::NodeId;
@@ -37,6 +39,9 @@ const SEQUENCES_PERIOD: Duration = Duration::from_secs(1);
 /// The initial time limit for one reading of the home's sequences.
 const READING_MAX: Duration = Duration::from_secs(15);
 
+const REPLAY: Job = Job::polling("replaying late commits", Duration::from_secs(1))
+    .in_stages(|stage| matches!(stage, Stage::Ready | Stage::Leaving));
+
 /// Runs until the agent stops.
 pub async fn run(node: Arc<FailoverContext>) {
     let mut unchanged = node.settings.writes.leased_homes();
@@ -46,7 +51,13 @@ pub async fn run(node: Arc<FailoverContext>) {
         change::apply_settings(&node).await;
         run_leases(&node, &changing).await;
     };
-    tokio::join!(after_change, run_leases(&node, &unchanged));
+    let leased = node.settings.writes.leased_homes();
+    let replay = || async { Ok(node.postgres.home.replay_late_commits(&leased).await?) };
+    tokio::join!(
+        after_change,
+        run_leases(&node, &unchanged),
+        REPLAY.repeat(&node, replay)
+    );
     std::future::pending().await
 }
 

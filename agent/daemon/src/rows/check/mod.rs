@@ -90,12 +90,12 @@ pub async fn answer_request(
     } else {
         node.rows.reading_slot().await
     };
-    // A repair would spread its rows.
+    // Another node may still have its rows, and a repair would spread them.
     let writes = &node.settings.writes;
     if (writes.mode == WriteMode::Home || writes.has_site_lease())
-        && sql.rows.is_withdrawing().await?
+        && sql.rows.has_pending_commits().await?
     {
-        bail!("a late commit of a former home is being withdrawn");
+        bail!("a late commit of a former home is being replayed");
     }
     let needs_deletes = !matches!(request, RowCheckRequest::Versions(_));
     Ok(match request {

@@ -67,8 +67,6 @@ fn is_member(node: &AgentState) -> bool {
 }
 
 async fn refresh_summary(node: &RowsContext) -> anyhow::Result<()> {
-    // `status` must show the incidents even if this fails.
-    let settled = node.postgres.rows.settle_withdrawals().await;
     let (counts, unpublished) = node.postgres.rows.incident_counts().await?;
     if node
         .rows
@@ -79,7 +77,7 @@ async fn refresh_summary(node: &RowsContext) -> anyhow::Result<()> {
     if unpublished {
         node.postgres.rows.publish_incidents().await?;
     }
-    Ok(settled?)
+    Ok(())
 }
 
 /// Records the incidents among rows that a round has found equal. They must stay queued until this has succeeded.

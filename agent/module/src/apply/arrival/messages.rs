@@ -27,11 +27,7 @@ fn apply_message(prefix: &CStr, content: &[u8]) {
     if prefix == wal_message::ANALYZE {
         queue_analyze(content);
     } else if late_commit::is_late() {
-        return transaction::with_current(|current| {
-            current
-                .held_messages
-                .push((prefix.to_owned(), content.to_vec()))
-        });
+        return late_commit::save_message(prefix, content);
     }
     wal_message::log_transactional(prefix, content);
 }

@@ -187,15 +187,22 @@ fn take_row(mut reader: Reader) -> bool {
             .change(kind, &table)
             .unwrap_or_else(|| pgrx::error!("the provider has sent a row that is not in text"))
     };
-    if *table.schema != *c"pgaa" {
+    let is_own = *table.schema == *c"pgaa";
+    let is_undo_log = is_own && *table.name == *c"undo_log";
+    if !is_own || is_undo_log || *table.name == *c"late_outcome" {
         let RowChange { old, new } = read();
-        route::receive_change(Change {
+        let change = Change {
             table: name,
             oid: pg_sys::InvalidOid,
             is_message: false,
             old,
             new,
-        });
+        };
+        if is_undo_log {
+            route::receive_undo_log(change);
+        } else {
+            route::receive_change(change);
+        }
     } else if *table.name == *c"row_change" {
         route::receive_change(unwrap_message(read().new.unwrap_or_default()));
     } else {
@@ -261,7 +268,6 @@ fn precede_own_row(kind: u8, table: TableName, schema_change: Option<RowText>) {
         };
         let change = json::object(ordering.map(|(name, value)| (name.as_bytes(), text(value))));
         transaction::with_current(|current| current.schema_change = Some(change));
-        late_commit::release_held();
         // Not its text, which may have a password.
         if let Some((_, Some(tag))) = row.iter().find(|(name, _)| **name == *c"tag") {
             activity::report_activity(format!("running {}", tag.to_string_lossy()));

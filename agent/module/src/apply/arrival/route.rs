@@ -50,7 +50,7 @@ pub fn set_provider_version(version: &[u8]) {
     transaction::with_current(|current| current.direct.clear());
 }
 
-/// Applies a change of a user's table, or holds it if its commit is late.
+/// Applies a change of a user's table, or saves it if its commit is late.
 pub fn receive_change(mut change: Change) {
     let known = transaction::with_current(|current| {
         current.step = Some(change.step());
@@ -59,7 +59,8 @@ pub fn receive_change(mut change: Change) {
     change.oid = match known {
         Some(oid) => oid,
         None if late_commit::is_late() => {
-            return late_commit::hold_change(route_table(&change.table).0.as_deref(), change);
+            let version = STREAM.with_borrow(|stream| stream.provider_version.clone());
+            return late_commit::save_change(&version, change);
         }
         None => match route_table(&change.table) {
             (Some(steps), _) => return convert_late_row(&steps, change),
@@ -68,6 +69,12 @@ pub fn receive_change(mut change: Change) {
             }),
         },
     };
+    guard::write_batched(change);
+}
+
+/// Stores a commit's entry of `pgaa.undo_log`, also if that commit is late.
+pub fn receive_undo_log(mut change: Change) {
+    change.oid = lock_target(&change.table);
     guard::write_batched(change);
 }
 
@@ -162,10 +169,7 @@ fn refresh_version() -> bool {
     if STREAM.with_borrow_mut(|stream| stream.read_at.replace(now)) == Some(now) {
         return false;
     }
-    // SAFETY: the transaction is open, and the snapshot is active.
-    let version = pg::with_latest_snapshot(|| unsafe {
-        schema_version::read_version(pg_sys::GetActiveSnapshot())
-    });
+    let version = schema_version::current_version();
     STREAM.with_borrow_mut(|stream| {
         let has_changed = stream.own_version != version;
         stream.routes.retain(|_, _| !has_changed);

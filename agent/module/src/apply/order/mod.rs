@@ -10,8 +10,8 @@ mod wait;
 use crate::mesh::progress;
 pub use claim::return_origin;
 pub use receive::{
-    admission, applied_by_author, applied_commit_us, author_knowledge, await_dependant,
-    current_admission, current_authorship, is_unseen, receive_mark, seen_position,
+    applied_by_author, applied_commit_us, author_knowledge, current_admission, current_authorship,
+    is_unseen, receive_mark, seen_position,
 };
 
 /// Had the author of a transaction applied a row version when it committed?

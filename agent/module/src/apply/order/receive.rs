@@ -8,7 +8,7 @@ use crate::mesh::rule::Commit;
 use crate::mesh::{origins, progress, worker};
 use crate::pg::Call;
 use crate::rows::backdated;
-use pgrx::{IntoDatum, pg_guard, pg_sys};
+use pgrx::{pg_guard, pg_sys};
 use std::cell::Cell;
 use std::ffi::CStr;
 
@@ -97,23 +97,9 @@ pub fn current_admission() -> Option<Admission> {
     with_mark(|mark| mark.provenance.as_ref()?.admission)
 }
 
-/// `pgaa.admission()`
-#[pg_guard]
-pub extern "C-unwind" fn admission(call: Call) -> pg_sys::Datum {
-    let numbers = current_admission().map(|it| it.numbers().map(u64::cast_signed).to_vec());
-    call.result(numbers.into_datum())
-}
-
 /// Where the current transaction ends in its author's WAL, if it is relayed.
 pub(super) fn relayed_end() -> Option<u64> {
     with_mark(|mark| Some(mark.relayed?.end))
-}
-
-/// Waits until another stream has come to a transaction that depends on the current one, for `time_ms` at most. Returns whether it
-/// has. A relayed transaction is at that point already.
-pub fn await_dependant(time_ms: i64) -> bool {
-    let end = with_mark(|mark| mark.relayed.is_none().then_some(mark.reached));
-    end.is_none_or(|end| progress::await_waiter(worker::remote_commit().origin, end, time_ms))
 }
 
 /// Call it in place of pglogical's insert into `pgaa.stream_mark`. pglogical commits the transaction that it begins.

@@ -56,7 +56,6 @@ pub fn until_applied_or(node: Node, position: u64, mut is_done: impl FnMut(Origi
     let Some(mut origin) = awaitable_origin(node).filter(&mut is_missing) else {
         return;
     };
-    progress::announce_wait(origin.number, position);
     // SAFETY: sets a variable of this process. The agent reads it as the start of the wait.
     unsafe { pg_sys::SetCurrentStatementStartTimestamp() };
     let mut is_reported = false;

@@ -2,14 +2,12 @@
 
 use super::store::as_owner;
 use super::{Outcome, Source, same_rows, write_change};
-use crate::mesh::rule::{Age, Commit};
 use crate::mesh::scope::Identity;
 use crate::pg::{self, Call, Row};
 use crate::rows::scan::{self, Access, find_and_lock};
 use crate::rows::search::History;
-use crate::rows::{RowText, Table, commits, decode_row, encode_row};
+use crate::rows::{RowText, Table, Values, decode_row, encode_row};
 use pgrx::{pg_guard, pg_sys};
-use std::ffi::CString;
 
 /// Writes the change that the first three arguments describe.
 ///
@@ -89,41 +87,53 @@ pub unsafe extern "C-unwind" fn move_row(call: Call) -> pg_sys::Datum {
     pg_sys::Datum::null()
 }
 
-/// `pgaa.read_row(relation, wanted, locks)`
+/// Locks the row that `find` chooses for the values of the second argument, in the table of the first, and prints it.
+///
+/// # Safety
+///
+/// The arguments must be an OID and a `text[]`.
+unsafe fn find_argument(
+    call: Call,
+    find: impl for<'a> FnOnce(&Table<'a>, &Values<'_>) -> Option<Row<'a>>,
+) -> Option<RowText> {
+    pg::require_superuser();
+    // SAFETY: the caller's promise.
+    let wanted = unsafe { decode_row(call.get(1)?) };
+    as_owner(call.oid(0)?, |table| {
+        Some(table.print(find(table, &table.parse(&wanted))?))
+    })
+}
+
+/// `pgaa.lock_row(relation, wanted)`
 ///
 /// # Safety
 ///
 /// The arguments must have the types of the SQL declaration.
 #[pg_guard]
-pub unsafe extern "C-unwind" fn read_row(call: Call) -> pg_sys::Datum {
-    let [oid, wanted, locks] = [0, 1, 2].map(|index| call.value(index));
-    pg::require_superuser();
-    let found = as_owner((oid.value() as u32).into(), |table| {
-        // SAFETY: the function is strict, and the argument is a text[].
-        let wanted = table.parse(&unsafe { decode_row(wanted) });
-        let key = Access::by_key(table, &wanted);
-        let with_age = |row: Row| (table.print(row), commits::row_age(row));
-        match key {
-            Some(key) if locks.value() == 0 => {
-                let mut found = None;
-                key.find(table, |row| found.replace(with_age(row)).is_none());
-                found
-            }
-            Some(key) => find_and_lock(table, || key.clone().find(table, |_| true)).map(with_age),
-            None => History::default()
-                .find(table, &wanted, |_| true)
-                .map(with_age),
-        }
-    });
-    let Some((mut row, age)) = found else {
-        return call.result(None);
+pub unsafe extern "C-unwind" fn lock_row(call: Call) -> pg_sys::Datum {
+    // SAFETY: the declaration has these arguments.
+    let found = unsafe {
+        find_argument(call, |table, wanted| match Access::by_key(table, wanted) {
+            Some(key) => find_and_lock(table, || key.clone().find(table, |_| true)),
+            None => History::default().find(table, wanted, |_| true),
+        })
     };
-    if let Age::Exact(Commit { at, origin }) = age {
-        let version = format!(
-            "{{{origin},{at},{}}}",
-            u8::from(commits::changed_schema(at))
-        );
-        row.push((CString::default(), CString::new(version).ok()));
+    call.result(found.map(|row| encode_row(&row)))
+}
+
+/// `pgaa.has_row(relation, wanted)`
+///
+/// # Safety
+///
+/// The arguments must have the types of the SQL declaration.
+#[pg_guard]
+pub unsafe extern "C-unwind" fn has_row(call: Call) -> pg_sys::Datum {
+    // SAFETY: the declaration has these arguments.
+    unsafe {
+        find_argument(call, |table, wanted| {
+            History::default().find(table, wanted, |_| true)
+        })
     }
-    encode_row(&row)
+    .is_some()
+    .into()
 }

@@ -9,11 +9,10 @@ use pgrx::pg_sys::{INT8OID, OIDOID, TEXTARRAYOID};
 
 /// Every node that meets both rows records the same incident.
 pub fn record_collision(table: &Table, local: Row, remote: Row, remote_wins: bool) {
-    // Nothing is lost if the two rows are equal. A late commit's row is recorded when that commit is withdrawn.
-    if super::verdict::replaces_late(local)
-        || !table
-            .base_columns()
-            .any(|column| column.differs(local, remote))
+    // Nothing is lost if the two rows are equal.
+    if !table
+        .base_columns()
+        .any(|column| column.differs(local, remote))
     {
         return;
     }

@@ -8,7 +8,7 @@ pub mod verdict;
 
 use super::merge::{self, Merger};
 use super::refusal::Reason;
-use super::transaction::{self, Change};
+use super::transaction::Change;
 use super::{arrival, conflicts};
 use crate::locks;
 use crate::mesh::rule::{Action, Commit};
@@ -137,7 +137,7 @@ impl<'a> Writer<'a> {
             self.store(None, Some(row));
             return Outcome::Settled;
         };
-        if conflicting.merges_rows && !verdict::replaces_late(conflicting.row) {
+        if conflicting.merges_rows {
             return same_rows::merge_rows(self.table, None, row, &conflicting);
         }
         if conflicting.is_key
@@ -206,7 +206,7 @@ impl<'a> Writer<'a> {
         // Its author has merged this table and sent only some columns, or a relay has refused the change.
         let is_partial = self.source == (Source::Stream { is_message: true })
             && old.len() < table.base_columns().count();
-        if is_partial && !transaction::is_of_home() {
+        if is_partial {
             conflicts::queue_rows([local].into_iter());
         }
         let remote = new.map(|new| table.complete(new, Some(local)));
@@ -250,9 +250,9 @@ impl<'a> Writer<'a> {
         Outcome::Settled
     }
 
-    /// `None` unless the table is merged. What the one writer has committed never is.
+    /// `None` unless the table is merged.
     fn merge(&self, local: Row<'a>, change: merge::Change<'_, 'a>) -> Option<Outcome> {
-        let rules = merge::rules_of(self.table.oid()).filter(|_| !transaction::is_of_home())?;
+        let rules = merge::rules_of(self.table.oid())?;
         if !self.is_in_stream() {
             conflicts::queue_rows([local].into_iter());
         }
@@ -292,7 +292,7 @@ impl<'a> Writer<'a> {
         remote: Row<'a>,
         conflicting: &ConflictingRow<'a>,
     ) -> Outcome {
-        if conflicting.merges_rows && !verdict::replaces_late(conflicting.row) {
+        if conflicting.merges_rows {
             return same_rows::merge_rows(self.table, Some(local), remote, conflicting);
         }
         conflicts::queue_rows([conflicting.row].into_iter());

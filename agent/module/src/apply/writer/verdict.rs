@@ -2,7 +2,7 @@
 
 use crate::apply::conflicts::{self, RowConflict};
 use crate::apply::order::{self, Knowledge};
-use crate::apply::{merge, transaction};
+use crate::apply::transaction;
 use crate::locks;
 use crate::mesh::rule::{self, Action, Age, Commit, Verdict};
 use crate::mesh::{anomalies, worker};
@@ -41,13 +41,10 @@ pub fn resolve_and_record(local: Row, remote: Option<Row>, index: Option<&[u8]>)
     };
     let mut verdict = decide_for_current(action, age);
     // Two rows collide on a unique value. Both are queued, and the row check decides between them.
-    let mut collides = index.is_some() && remote.is_some_and(|remote| local.differs_in_key(remote));
+    let collides = index.is_some() && remote.is_some_and(|remote| local.differs_in_key(remote));
     verdict.is_recorded |= collides;
     verdict.is_queued |= !verdict.applies && remote.is_some_and(|lost| may_outlive(lost, local));
-    // The local row is of a late commit, which will be undone. The row check would spread it before that.
-    if verdict.concurrent == Some(true) && replaces_late(local) {
-        (verdict.applies, verdict.is_queued, collides) = (true, false, false);
-    } else if verdict.concurrent == Some(true) && !collides {
+    if verdict.concurrent == Some(true) && !collides {
         locks::conflicts::note_conflict(local.table());
     }
     if local.table().is_referenced() && remote.is_none_or(|remote| local.differs_in_key(remote)) {
@@ -69,20 +66,6 @@ pub fn resolve_and_record(local: Row, remote: Option<Row>, index: Option<&[u8]>)
         conflicts::count_routine(local, commit.origin);
     }
     verdict.applies && !collides
-}
-
-/// Does the current change replace `local` because that row may come from a former home's late commit?
-///
-/// The result is always true for a change of the latest home of all roles. For a change of a site's home, it is true if the row version may
-/// be late and the change's author had not seen it. A site's merged tables are an exception. They are always merged, because other sites
-/// may write them too.
-pub fn replaces_late(local: Row) -> bool {
-    let is_late = |version: Commit| {
-        transaction::may_be_late(version)
-            && order::author_knowledge(version) == Knowledge::Unseen
-            && merge::rules_of(local.table().oid()).is_none()
-    };
-    transaction::is_of_home() || matches!(commits::row_age(local), Age::Exact(it) if is_late(it))
 }
 
 /// May an effect of an update that has lost stay on its author? The winner may have omitted a large value, or have another key.

@@ -1,7 +1,7 @@
 //! The functions through which agents use the lease. Their contracts are in `functions/home/lease.sql`.
 
 use super::lease::Phase;
-use super::{Home, MESH, SHARED, Term, boot_time_ms};
+use super::{Home, MESH, SHARED, Term, boot_time_ms, roles, session};
 use crate::mesh::scope;
 use crate::pg::{self, Call};
 use pgrx::{IntoDatum, Uuid, pg_getarg, pg_guard, pg_sys};
@@ -150,4 +150,34 @@ pub extern "C-unwind" fn allow_jobs(call: Call) -> pg_sys::Datum {
     let until = boot_time_ms().saturating_add(number_argument(call, 0));
     SHARED.exclusive().jobs_until = until;
     pg_sys::Datum::null()
+}
+
+/// `pgaa.lock_home(home)`
+#[pg_guard]
+pub extern "C-unwind" fn lock_home(call: Call) -> pg_sys::Datum {
+    require_agent();
+    super::lock_history(home_argument(call, 0), pg_sys::ExclusiveLock);
+    pg_sys::Datum::null()
+}
+
+/// `pgaa.start_undo_log(home, number, term)`
+#[pg_guard]
+pub extern "C-unwind" fn start_undo_log(call: Call) -> pg_sys::Datum {
+    require_agent();
+    let recorded = (number_argument(call, 1), number_argument(call, 2));
+    with_home(home_argument(call, 0), |home, _| {
+        home.recorded = Some(recorded)
+    });
+    pg_sys::Datum::null()
+}
+
+/// `pgaa.admit_replay(home)`
+#[pg_guard]
+pub extern "C-unwind" fn admit_replay(call: Call) -> pg_sys::Datum {
+    require_agent();
+    match home_argument(call, 0) {
+        home if roles::has_undo_log(home) => session::admit_agent(home),
+        _ => super::runs_jobs(),
+    }
+    .into()
 }

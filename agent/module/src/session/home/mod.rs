@@ -1,23 +1,24 @@
 //! Lets a role write only while this server is its home: see `docs/design/home-lease.md`.
 
 pub mod calls;
-pub mod displaced;
 mod functions;
 mod lease;
 pub mod roles;
 mod session;
+mod tickets;
 pub mod ties;
+pub mod undo_log;
 
-pub use crate::mesh::scope::has_one_writer;
 pub use functions::fence_function;
 pub use lease::MESH;
 pub use session::{
     acknowledge_commit, fence_utility, fence_writes, is_fenced, require_home, with_home_hint,
 };
 
-use crate::pg::boot_time_ms;
+use crate::mesh::worker;
+use crate::pg::{self, boot_time_ms};
 use lease::Lease;
-use pgrx::{PGRXSharedMemory, PgLwLock, pg_shmem_init};
+use pgrx::{PGRXSharedMemory, PgLwLock, pg_shmem_init, pg_sys};
 
 /// A node's name with its terminator.
 type Name = [u8; 64];
@@ -38,6 +39,8 @@ struct Home {
     /// lease.
     number: Option<u64>,
     lease: Lease,
+    /// The number and the ID of the last term that this server has recorded in `pgaa.term`.
+    recorded: Option<(u64, u64)>,
     /// The name of the node that holds the home, for error messages; empty if unknown.
     holder: Name,
 }
@@ -84,12 +87,14 @@ pub fn install() {
             homes: [Home {
                 number: None,
                 lease: Lease::default(),
+                recorded: None,
                 holder: [0; 64],
             }; HOMES_MAX],
             jobs_until: 0,
         }
     );
     roles::install();
+    undo_log::install();
     session::install();
 }
 
@@ -97,4 +102,12 @@ pub fn install() {
 pub fn runs_jobs() -> bool {
     let shared = SHARED.share();
     boot_time_ms() < shared.jobs_until || shared.writable_term(MESH).is_some()
+}
+
+/// Takes the lock that keeps a home's latest term from changing. Those who commit or apply its transactions share it. Each home has its own,
+/// so that a failover doesn't wait for another site's transaction.
+pub fn lock_history(home: u64, mode: u32) {
+    let class = pg::relation_oid(worker::own_schema(), c"term");
+    // SAFETY: takes a lock, which the end of the transaction releases.
+    unsafe { pg_sys::LockDatabaseObject(class, (home as u32).into(), 0, mode.cast_signed()) };
 }

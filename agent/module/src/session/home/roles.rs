@@ -166,11 +166,23 @@ fn find_belonging(users: Users) -> Belonging {
     })
 }
 
+/// Do the present settings have this home, with commits that are undone if they are late?
+pub fn has_undo_log(home: u64) -> bool {
+    if home == MESH {
+        scope::has_one_writer()
+    } else {
+        site_name(home).is_some()
+    }
+}
+
+fn site_name(home: u64) -> Option<CString> {
+    let mut sites = split_names(&SITE_ROLES).into_iter().step_by(2);
+    sites.find(|it| site_number(it.as_bytes()) == home)
+}
+
 /// The name of a home for error messages. It reads no catalog.
 pub fn describe_home(home: u64) -> String {
-    let names = split_names(&SITE_ROLES);
-    let mut sites = names.iter().step_by(2);
-    match sites.find(|it| site_number(it.as_bytes()) == home) {
+    match site_name(home) {
         Some(site) => format!("the home of the site {}", site.to_string_lossy()),
         None if home == MESH => "the home of the mesh".to_owned(),
         None => "the home of its site".to_owned(),

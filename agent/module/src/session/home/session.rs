@@ -1,10 +1,8 @@
 //! Makes an application's transactions read-only, and withholds its commits, unless the lease covers them.
 
 use super::roles::{self, Belonging, Users};
-use super::{MESH, SHARED, Term, displaced, ties};
+use super::{MESH, SHARED, Term, ties, undo_log};
 use crate::locks;
-use crate::mesh::mark::{self, Admission};
-use crate::mesh::wal_message;
 use crate::pg::tree::Tree;
 use crate::pg::{self, copy_bytes, parameters};
 use crate::session::copies;
@@ -30,6 +28,8 @@ enum Transaction {
 
 thread_local! {
     static TRANSACTION: Cell<Transaction> = const { Cell::new(Transaction::Unfenced) };
+    /// The ID in `pgaa.term` of the term that has admitted the transaction.
+    static TERM_ID: Cell<Option<u64>> = const { Cell::new(None) };
     /// The home of this session at its last statement, or at its login, with the roles that the session had then.
     static BELONGING: Cell<Option<(Belonging, Users)>> = const { Cell::new(None) };
 }
@@ -102,6 +102,8 @@ fn admit(home: u64) -> Transaction {
         // SAFETY: as DISCARD SEQUENCES. Values that were cached in an earlier term are lower than another home's.
         unsafe { ResetSequenceCaches() };
     }
+    let recorded = SHARED.share().home(home).and_then(|it| it.recorded);
+    TERM_ID.set(recorded.filter(|it| it.0 == term.number).map(|it| it.1));
     locks::note_home(home);
     Transaction::Admitted(term)
 }
@@ -165,47 +167,36 @@ pub extern "C-unwind" fn fence_utility(statement: Tree) {
     if let (NodeTag::T_ListenStmt, Transaction::Admitted(term)) = (tag, TRANSACTION.get()) {
         ties::tie_to_term(term, ties::Until::Disconnect);
     }
-    // SAFETY: COPY runs with an active snapshot.
-    unsafe {
-        if tag == NodeTag::T_CopyStmt
-            && let Some(home) = absent_home()
-            && pg_sys::ActiveSnapshotSet()
-        {
-            displaced::check_snapshot(pg_sys::GetActiveSnapshot(), home);
-        }
-    }
     ties::check_term();
 }
 
-/// Are the late commits of this home withdrawn? Late commits of `writes.home_roles` are not: their conflicts are resolved row by row.
-fn withdraws_late_commits(home: u64) -> bool {
-    home != MESH || super::has_one_writer()
+/// The ID of the current transaction's term, if its commits can be undone. Those of `writes.home_roles` can't.
+pub(super) fn logged_term() -> Option<u64> {
+    matches!(TRANSACTION.get(), Transaction::Admitted(_)).then(|| TERM_ID.get())?
 }
 
-/// The home of the current transaction, if this node doesn't hold that home and the home's late commits are withdrawn.
-pub(super) fn absent_home() -> Option<u64> {
-    let home = match (TRANSACTION.get(), belonging()) {
-        (Transaction::ReadOnly, Belonging::Home(home)) => home,
-        (Transaction::Admitted(term), _) if !lease_covers(term) => term.home,
-        _ => return None,
-    };
-    withdraws_late_commits(home).then_some(home)
+/// Makes the agent's transaction one of a home. Returns whether this server is that home.
+pub(super) fn admit_agent(home: u64) -> bool {
+    let state = admit(home);
+    if state != Transaction::ReadOnly {
+        TRANSACTION.set(state);
+    }
+    state != Transaction::ReadOnly
 }
 
 fn lease_covers(term: Term) -> bool {
     SHARED.share().covers(term)
 }
 
-/// Writes the term into the WAL. The WAL senders read it there, and put it into the transaction's stream mark.
-fn log_admission(term: Term) {
-    let admission = Admission {
-        home: term.home,
-        term: term.number,
-        copies: copies::required_copies(),
-    };
-    // With one writer, every commit belongs to the home of the mesh. So the message is needed only to report that the commit has copies.
-    if term.home != MESH || super::has_one_writer() && admission.copies > 1 {
-        wal_message::log_transactional(mark::ADMISSION, admission.text());
+fn require_lease(term: Term) {
+    if !lease_covers(term) {
+        let code = PgSqlErrorCode::ERRCODE_READ_ONLY_SQL_TRANSACTION;
+        ereport!(
+            ERROR,
+            code,
+            "cannot commit in a read-only transaction",
+            refusal_explanation()
+        );
     }
 }
 
@@ -233,16 +224,13 @@ fn on_transaction(event: XactEvent::Type) {
             update_belonging();
         }
         (XactEvent::XACT_EVENT_PRE_COMMIT, Transaction::Admitted(term)) if pg::has_written() => {
-            if !lease_covers(term) {
-                let code = PgSqlErrorCode::ERRCODE_READ_ONLY_SQL_TRANSACTION;
-                ereport!(
-                    ERROR,
-                    code,
-                    "cannot commit in a read-only transaction",
-                    refusal_explanation()
-                );
+            require_lease(term);
+            if let Some(id) = logged_term().filter(|_| undo_log::is_needed()) {
+                // A later term closes this one before it takes the lock. So it finds each commit that passes the second check.
+                super::lock_history(term.home, pg_sys::ShareLock);
+                require_lease(term);
+                undo_log::write(term, id);
             }
-            log_admission(term);
             TRANSACTION.set(Transaction::Committing(term));
             // Or it would wait for its copies for as long as this node is cut off.
             ties::tie_to_term(term, ties::Until::Commit);

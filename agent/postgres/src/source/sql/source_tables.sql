@@ -80,5 +80,5 @@ SELECT pg_catalog.format('%I.%I', n.nspname, c.relname),
      -- must not change the schema.
  WHERE s.set_name IN ('default', 'default_insert_only') AND (n.nspname <> 'pgaa' OR c.relname NOT IN ('large_object_change', 'notification'))
     OR s.set_name = 'pgaa' AND c.relname IN ('home_term', 'incident', 'incident_decision', 'role', 'schema_change', 'schema_term', 'server',
-                                             'lease_term', 'withdrawn_change', 'withdrawn_commit')
+                                             'withdrawn_change')
  ORDER BY 2 DESC, 1

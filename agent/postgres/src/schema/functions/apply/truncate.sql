@@ -1,7 +1,7 @@
 -- The route of a table's changes in the current stream if they are late (late/route.sql). The module replaces this body.
 CREATE OR REPLACE FUNCTION pgaa.route_in_stream(name text) RETURNS text LANGUAGE plpgsql STRICT AS 'BEGIN RETURN NULL; END';
 
--- Holds the TRUNCATE of a table if its commit is late (withdrawal/judge.sql), and returns whether it is. The module replaces this body.
+-- Saves the TRUNCATE of a table if its commit is late (withdrawal/changes.sql), and returns whether it is. The module replaces this body.
 CREATE OR REPLACE FUNCTION pgaa.hold_truncate(name text) RETURNS boolean LANGUAGE plpgsql STRICT AS 'BEGIN RETURN false; END';
 
 -- The commit time of the transaction that is being applied, in microseconds since 1970. The module replaces this body.

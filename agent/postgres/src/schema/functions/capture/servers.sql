@@ -47,3 +47,12 @@ BEGIN
     END IF;
 END
 $function$;
+
+-- Do the servers of all members run at least this version of the module?
+CREATE OR REPLACE FUNCTION pgaa.do_all_run_module(version int4) RETURNS boolean LANGUAGE plpgsql STABLE AS $function$
+BEGIN
+    RETURN coalesce(pg_catalog.current_setting('pgaa.module_version', true)::int4 >= version, false)
+       AND NOT EXISTS (SELECT FROM pgaa.server AS s, pgaa.local AS l
+                        WHERE s.node = ANY (l.members) AND s.node <> l.node AND coalesce((s.extensions -> 'pgaa module' ->> 0)::int4, 0) < version);
+END
+$function$;

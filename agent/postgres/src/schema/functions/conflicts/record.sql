@@ -40,19 +40,6 @@ BEGIN
     SELECT 'changes', e.conflict_id, e.object_schema, e.object_name, e.key, e.origin, e.local_origin,
            e.kind, e.resolution, e.concurrent, coalesce(e.amount, 1), e.suspects, e.older_row
       FROM entry AS e;
-    IF pgaa.shares_sequences() THEN
-        PERFORM pgaa.note_displaced(e.origin, 'epoch'::timestamptz + e.local_us * interval '1 microsecond',
-                                    pg_catalog.format('%I.%I', e.schema, e."table"), e.key)
-           FROM pg_catalog.json_to_recordset(entries::json)
-                AS e(schema text, "table" text, key text[], kind text, concurrent boolean, origin int4, local_us int8, remote_tuple json)
-          WHERE e.remote_tuple IS NOT NULL AND (e.concurrent OR e.kind LIKE '%missing');
-    ELSIF pgaa.admitting_home() <> 0 THEN
-        PERFORM pgaa.note_displaced_for_site(e.local_origin, 'epoch'::timestamptz + e.local_us * interval '1 microsecond',
-                                             pg_catalog.format('%I.%I', e.schema, e."table"), e.key)
-           FROM pg_catalog.json_to_recordset(entries::json)
-                AS e(schema text, "table" text, key text[], kind text, concurrent boolean, local_origin int4, local_us int8, remote_tuple json)
-          WHERE e.remote_tuple IS NOT NULL AND (e.concurrent OR e.kind LIKE '%missing');
-    END IF;
 END
 $function$;
 

@@ -6,6 +6,30 @@
 CREATE OR REPLACE FUNCTION pgaa.has_one_writer() RETURNS boolean LANGUAGE sql STABLE
     RETURN coalesce(pg_catalog.current_setting('pgaa.home_only', true) OPERATOR(pg_catalog.=) 'on', false);
 
+-- The one writer calls it before it takes writes.
+CREATE OR REPLACE FUNCTION pgaa.begin_term() RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+    IF NOT pgaa.has_one_writer() THEN
+        RETURN;
+    END IF;
+    LOCK pgaa.home_term IN EXCLUSIVE MODE;
+    DELETE FROM pgaa.home_term AS t WHERE t.node < 0;
+    IF NOT pgaa.lacks_module() THEN
+        INSERT INTO pgaa.home_term VALUES (pgaa.own_number(), (pgaa.enter_home_phase(0, 9, 0))[1], pg_catalog.clock_timestamp())
+            ON CONFLICT ON CONSTRAINT home_term_pkey DO UPDATE SET term = excluded.term, began_at = excluded.began_at;
+    END IF;
+END
+$function$;
+
+-- The trigger of pgaa.home_term. It waits for the transactions that rely on the latest entry.
+CREATE OR REPLACE FUNCTION pgaa.enter_term() RETURNS trigger LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+    LOCK pgaa.home_term IN EXCLUSIVE MODE;
+    PERFORM pgaa.invalidate_relation(TG_RELID);
+    RETURN NEW;
+END
+$function$;
+
 -- The node of the latest entry; NULL if there has been no home.
 CREATE OR REPLACE FUNCTION pgaa.latest_term_node() RETURNS int8 LANGUAGE plpgsql STABLE AS $function$
 BEGIN

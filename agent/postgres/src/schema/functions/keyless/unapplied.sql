@@ -49,8 +49,6 @@ BEGIN
         END LOOP;
         WITH discarded AS (
             DELETE FROM pgaa.unapplied_change AS u WHERE u.relation = sent_name AND u.arrived_at <= complete_at
-               -- A late commit that is undone may bring their rows back.
-               AND NOT EXISTS (SELECT FROM pgaa.displaced_commit)
             RETURNING u.arrived_at, u.old_row, u.new_row, u.xmin AS applier
         )
         INSERT INTO pgaa.conflict_history (local_conflict_time, object_schema, object_name, remote_node,

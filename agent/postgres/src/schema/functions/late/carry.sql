@@ -126,16 +126,22 @@ BEGIN
 END
 $function$;
 
+-- Has the row check compare the rows of a change that this node has skipped.
+CREATE OR REPLACE FUNCTION pgaa.queue_change(name text, target oid, old_row jsonb, new_row jsonb, committed_us int8) RETURNS void
+    LANGUAGE sql AS $function$
+SELECT pgaa.queue_rows(pg_catalog.jsonb_agg(DISTINCT pg_catalog.jsonb_build_object(
+           'table', name, 'key', k.key, 'cut', k.key = '{}', 'by', 'skipped', 'skipped_us', committed_us))::text)
+  FROM pg_catalog.unnest(ARRAY[old_row, new_row]) AS r(fields), pgaa.key_in(r.fields, target) AS k(key)
+ WHERE r.fields IS NOT NULL
+$function$;
+
 -- Keeps a change that doesn't fit, and has its row compared: the nodes that had it before the schema change have removed it. If the
 -- conversion `lacks_object`, such as a function that the migration has dropped, they have converted it, and the row check brings it.
 CREATE OR REPLACE FUNCTION pgaa.set_row_aside(incident int8, name text, target oid, old_row jsonb, new_row jsonb, reason text, committed_us int8,
                                               lacks_object boolean) RETURNS void LANGUAGE plpgsql AS $function$
 BEGIN
     IF target IS NOT NULL THEN
-        PERFORM pgaa.queue_rows(pg_catalog.jsonb_agg(DISTINCT pg_catalog.jsonb_build_object(
-                    'table', name, 'key', k.key, 'cut', k.key = '{}', 'by', 'skipped', 'skipped_us', committed_us))::text)
-           FROM pg_catalog.unnest(ARRAY[old_row, new_row]) AS r(fields), pgaa.key_in(r.fields, target) AS k(key)
-          WHERE r.fields IS NOT NULL;
+        PERFORM pgaa.queue_change(name, target, old_row, new_row, committed_us);
         IF lacks_object AND pgaa.key_in(new_row, target) <> '{}' THEN
             INSERT INTO pgaa.repairs (relation, key, rule, before)
             VALUES (name, pgaa.key_in(new_row, target), 'written before a schema change of another node, and left to the row check', new_row);

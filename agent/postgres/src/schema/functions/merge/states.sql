@@ -14,7 +14,7 @@ BEGIN
 END
 $function$;
 
--- One step of the expiry of pgaa.merge_state. Returns in how many seconds the next is due, or null if it needs a comparison fence.
+-- One step of the expiry of pgaa.merge_state and pgaa.undo_log. Returns in how many seconds the next is due, or null if it needs a comparison fence.
 -- A state is needed until all members have applied its transactions, and what they wrote before that has arrived here.
 CREATE OR REPLACE FUNCTION pgaa.expire_merge_states() RETURNS int4 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -25,7 +25,7 @@ BEGIN
         DELETE FROM pgaa.merge_rule AS r WHERE NOT EXISTS (SELECT FROM pg_catalog.pg_class AS c WHERE c.oid = r.relation::oid);
         INSERT INTO pgaa.merge_horizon (xid, lsn)
         SELECT pg_catalog.pg_snapshot_xmin(pg_catalog.pg_current_snapshot()), pg_catalog.pg_current_wal_insert_lsn()
-         WHERE EXISTS (SELECT FROM pgaa.merge_state);
+         WHERE EXISTS (SELECT FROM pgaa.merge_state) OR EXISTS (SELECT FROM pgaa.expiring_undo_log()) OR EXISTS (SELECT FROM pgaa.late_outcome);
         RETURN CASE WHEN FOUND THEN 1 ELSE 55 END;
     ELSIF horizon.confirmed_at IS NULL THEN
         UPDATE pgaa.merge_horizon SET confirmed_at = pg_catalog.now()
@@ -35,6 +35,8 @@ BEGIN
     -- The agent sets it after the fence.
     ELSIF horizon.next_hash IS NULL THEN
         RETURN NULL;
+    ELSIF horizon.next_hash = -9223372036854775808 AND NOT pgaa.expire_undo_log(horizon.xid::xid) THEN
+        RETURN 0;
     END IF;
     -- Writers wait for these locks, so each transaction takes few.
     WITH batch AS (SELECT s.row_hash FROM pgaa.merge_state AS s WHERE s.row_hash > horizon.next_hash ORDER BY s.row_hash LIMIT 2000),

@@ -2,14 +2,9 @@
 
 -- Are sequences shared from now on? Otherwise they get ranges, for which no node ever waits or needs the module.
 CREATE OR REPLACE FUNCTION pgaa.takes_blocks() RETURNS boolean LANGUAGE plpgsql STABLE AS $function$
-DECLARE
-    first_module constant int4 := 9;
 BEGIN
-    RETURN coalesce(pg_catalog.current_setting('pgaa.module_version', true)::int4 >= first_module, false)
-       AND pg_catalog.current_setting('pgaa.row_locks', true) = 'on' AND NOT pgaa.are_row_locks_off(false) AND NOT pgaa.shares_sequences()
-       AND NOT EXISTS (SELECT FROM pgaa.server AS s, pgaa.local AS l
-                        WHERE s.node = ANY (l.members) AND s.node <> l.node
-                          AND coalesce((s.extensions -> 'pgaa module' ->> 0)::int4, 0) < first_module);
+    RETURN pgaa.do_all_run_module(9)
+       AND pg_catalog.current_setting('pgaa.row_locks', true) = 'on' AND NOT pgaa.are_row_locks_off(false) AND NOT pgaa.shares_sequences();
 END
 $function$;
 

@@ -15,6 +15,10 @@ DECLARE
         send_late_rows, was_renamed, finish_restart, refuse_descending, shared_sequences, widen_retyped,
         insert_fitting, keep_stranded_rows, merge_skipped_change, replay_rows, stranded_tables, due_refreshes, refresh_view, take_own_ranges, server_usage,
         applies_row_changes, follow_modules, follow_whole_database, has_older_module, needs_veto_trigger, oldest_module, request_stream, refuse_shared_roles,
+        admission, admitting_home, check_references, check_untouched, enter_lease_term, find_row, hold_change, home_for, is_increment,
+        is_latest_home, is_merged_table, is_withdrawn, judge_late_commit, latest_home, latest_lease_term, note_displaced,
+        note_displaced_for_site, note_unapplied, publish_withdrawals, read_row, record_term, record_withdrawal, report_displaced, site_term,
+        truncated_rows, undo_change, undo_held_changes, undo_of, was_unanswered, withdrawn_cause,
         announce_change, lift_limits, note_unsent, note_values, policies_forced, publish_change, revive_roles,
         run_statement, take_turn}';
     retired oid[] := ARRAY(SELECT f.oid FROM pg_catalog.pg_proc AS f
@@ -25,6 +29,16 @@ BEGIN
     IF pg_catalog.to_regproc('pgaa.restore_generated') IS NOT NULL THEN
         PERFORM pgaa.restore_generated();
     END IF;
+    -- The withdrawals that 0.6.0 has left unfinished become incidents, and their tables are compared.
+    IF pg_catalog.to_regproc('pgaa.publish_withdrawals') IS NOT NULL AND pg_catalog.to_regclass('pgaa.held_change') IS NOT NULL THEN
+        INSERT INTO pgaa.withdrawn_change
+        SELECT h.incident, h.place, h.author, h.term, h.committed_at, h.relation, h.old_row, h.new_row FROM pgaa.held_change AS h
+            ON CONFLICT DO NOTHING;
+        PERFORM pgaa.keep_late_row(h.incident, 'withdrawn', h.relation, h.old_row, h.new_row, h.reason)
+           FROM pgaa.held_change AS h WHERE h.reason IS NOT NULL;
+        PERFORM pgaa.compare_whole(t.relation)
+           FROM (SELECT h.relation FROM pgaa.held_change AS h UNION SELECT d.relation FROM pgaa.displaced_commit AS d) AS t;
+    END IF;
     FOR member IN
         SELECT o.type, o.identity
           FROM pg_catalog.pg_depend AS d
@@ -32,7 +46,8 @@ BEGIN
          WHERE d.deptype = 'e'
            AND (d.classid = 'pg_catalog.pg_proc'::regclass AND d.objid = ANY (retired)
                 OR d.classid = 'pg_catalog.pg_class'::regclass
-                   AND d.objid IN (pg_catalog.to_regclass('pgaa.code_lock'), pg_catalog.to_regclass('pgaa.statement_place'))
+                   AND d.objid IN (pg_catalog.to_regclass('pgaa.code_lock'), pg_catalog.to_regclass('pgaa.statement_place'),
+                                   pg_catalog.to_regclass('pgaa.held_change'), pg_catalog.to_regclass('pgaa.displaced_commit'))
                 OR d.classid = 'pg_catalog.pg_event_trigger'::regclass
                    AND d.objid IN (SELECT t.oid FROM pg_catalog.pg_event_trigger AS t WHERE t.evtfoid = ANY (retired)))
     LOOP
@@ -41,7 +56,7 @@ BEGIN
     IF retired <> '{}' THEN
         EXECUTE pg_catalog.format('DROP FUNCTION %s CASCADE', pg_catalog.array_to_string(retired::regprocedure[], ', '));
     END IF;
-    DROP TABLE IF EXISTS pgaa.code_lock;
+    DROP TABLE IF EXISTS pgaa.code_lock, pgaa.held_change, pgaa.displaced_commit;
     DROP SEQUENCE IF EXISTS pgaa.statement_place;
     BEGIN
         DROP FUNCTION IF EXISTS pg_catalog.setval(text, int8), pg_catalog.setval(text, int8, boolean);

@@ -1,166 +1,143 @@
--- On the nodes that have applied a late commit before they knew of the next home. docs/design/late-commits.md
+-- Each node makes its rows follow the history of the latest term. docs/design/late-commits.md
 
--- Notes that a change of the home has replaced the row of a commit that it had not seen, or has found no row on a former home.
-CREATE OR REPLACE FUNCTION pgaa.note_displaced(author oid, committed_at timestamptz, name text, key text[]) RETURNS void
-    LANGUAGE plpgsql AS $function$
-#variable_conflict use_variable
+-- Inverts a change that has left `new_row`, which has at least the key. Returns the row that an insert has written.
+-- Another role may have written the row since. It then stays, as it does on the nodes that never had the commit.
+CREATE OR REPLACE FUNCTION pgaa.invert_change(target oid, old_row jsonb, new_row jsonb) RETURNS jsonb LANGUAGE plpgsql AS $function$
+DECLARE
+    -- Any time but infinity queues the row for the row check. A concurrent change may have lost against the commit here.
+    not_after timestamptz := CASE target WHEN 'pgaa.late_outcome'::regclass THEN 'infinity'::timestamptz ELSE '9999-01-01' END;
+    met jsonb;
+    counters text[];
 BEGIN
-    INSERT INTO pgaa.displaced_commit (committed_at, relation, key)
-    SELECT committed_at, name, key FROM pgaa.latest_home() AS h
-     WHERE h.origin = coalesce(author, h.origin) AND h.origin <> 0
-       AND (committed_at IS NOT NULL OR pgaa.applied_by_author(0) < h.began_at AND pgaa.own_number() IN (SELECT t.node FROM pgaa.home_term AS t))
-       AND NOT EXISTS (SELECT FROM pgaa.displaced_commit AS d WHERE d.committed_at IS NOT DISTINCT FROM committed_at);
+    IF old_row IS NULL THEN
+        met := pgaa.locked_row(target, new_row);
+        counters := pgaa.counters_in(target, met, new_row);
+        -- Other sites have added to the row.
+        IF counters <> '{}' AND pgaa.pick_columns(met, counters) <> pgaa.pick_columns(new_row, counters) THEN
+            old_row := pgaa.without_counts(target, new_row, counters);
+        END IF;
+    END IF;
+    BEGIN
+        PERFORM pgaa.write_change(target, new_row, old_row, not_after);
+    EXCEPTION WHEN raise_exception OR integrity_constraint_violation THEN
+        PERFORM pgaa.queue_change(pgaa.name_of(target), target, old_row, new_row, pgaa.applied_commit_us());
+    END;
+    RETURN met || new_row;
 END
 $function$;
 
--- The same for a change of a site's home. Other roles write too, so only the rows of its unfenced predecessors count.
-CREATE OR REPLACE FUNCTION pgaa.note_displaced_for_site(origin oid, committed_at timestamptz, name text, key text[]) RETURNS void
-    LANGUAGE plpgsql AS $function$
-#variable_conflict use_variable
+-- Undoes a commit, and saves its changes as they would have arrived.
+CREATE OR REPLACE FUNCTION pgaa.undo_commit(logged pgaa.undo_log) RETURNS void LANGUAGE plpgsql AS $function$
+DECLARE
+    id int8 := pgaa.late_commit_id(logged.term, logged.ticket);
+    entry record;
+    inverse record;
+    inserted jsonb;
 BEGIN
-    INSERT INTO pgaa.displaced_commit (committed_at, relation, key, home)
-    SELECT committed_at, name, key, t.home FROM pgaa.latest_lease_term(pgaa.admitting_home()) AS t
-     WHERE t.term = (pgaa.admission())[2] AND coalesce(committed_at, pgaa.applied_by_author(0)) < t.late_until
-       AND EXISTS (SELECT FROM pg_catalog.unnest(t.unfenced) AS u(node) WHERE pgaa.origin_of(u.node) = coalesce(origin, 0))
-       AND NOT pgaa.is_merged_table(pg_catalog.to_regclass(name))
-       AND NOT EXISTS (SELECT FROM pgaa.displaced_commit AS d WHERE d.committed_at IS NOT DISTINCT FROM committed_at AND d.home = t.home);
+    IF logged.changes IS NULL THEN
+        RAISE EXCEPTION 'it has changed more rows than the undo log takes';
+    END IF;
+    FOR entry IN SELECT c.* FROM pgaa.logged_changes(logged) AS c ORDER BY c.place DESC LOOP
+        -- An update has logged only the new values that differ.
+        entry.new_row := coalesce(entry.old_row, '{}') || entry.new_row;
+        inverse := pgaa.convert_change(entry.relation, logged.schema_version, entry.new_row, entry.old_row);
+        IF inverse.target IS NULL THEN
+            INSERT INTO pgaa.saved_change VALUES (id, entry.place, entry.relation, logged.schema_version, entry.old_row, entry.new_row);
+            CONTINUE;
+        ELSIF entry.truncated IS NULL THEN
+            inserted := pgaa.invert_change(inverse.target, inverse.new_row, inverse.old_row);
+            -- Another role has deleted the row.
+            CONTINUE WHEN entry.old_row IS NULL AND inserted IS NULL;
+        ELSE
+            PERFORM pgaa.invert_change(c.target, c.new_row, NULL)
+               FROM pg_catalog.jsonb_array_elements(entry.truncated) AS r(fields),
+                    pgaa.convert_change(entry.relation, logged.schema_version, NULL, r.fields) AS c;
+            inserted := NULL;
+        END IF;
+        INSERT INTO pgaa.saved_change
+        VALUES (id, entry.place, pgaa.name_of(inverse.target), pgaa.schema_version(),
+                pgaa.identity_of(inverse.new_row, inverse.target)
+                || coalesce(pgaa.pick_columns(inverse.new_row, pgaa.counters_in(inverse.target, inverse.new_row, inverse.old_row)), '{}'),
+                coalesce(inserted, inverse.old_row));
+    END LOOP;
+    PERFORM pgaa.save_commit(logged.term, logged.ticket);
 END
 $function$;
 
--- The trigger of pgaa.unapplied_change.
-CREATE OR REPLACE FUNCTION pgaa.note_unapplied() RETURNS trigger LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+-- Undoes the commits that a term's history excludes, the last one first. Then applies the saved ones that it includes: this node had
+-- followed a term of which that one's winner knew nothing.
+CREATE OR REPLACE FUNCTION pgaa.follow_history(latest pgaa.term) RETURNS void LANGUAGE plpgsql AS $function$
+DECLARE
+    logged pgaa.undo_log;
+    has_undone boolean := false;
+    restored int8;
+    missed record;
 BEGIN
-    IF pgaa.shares_sequences() THEN
-        PERFORM pgaa.note_displaced(NULL, NULL, NEW.relation, NULL);
-    ELSIF pgaa.admitting_home() <> 0 THEN
-        PERFORM pgaa.note_displaced_for_site(NULL, NULL, NEW.relation, NULL);
+    FOR logged IN
+        SELECT u.*
+          FROM pgaa.term AS t
+          LEFT JOIN pgaa.history_of(latest.id) AS h ON h.term = t.id
+         CROSS JOIN LATERAL pg_catalog.unnest('{[0,9223372036854775807)}' - coalesce(h.kept, '{}')) AS x(tickets)
+         CROSS JOIN LATERAL (SELECT e.* FROM pgaa.undo_log AS e
+                              WHERE e.term = t.id AND e.ticket >= pg_catalog.lower(x.tickets) AND e.ticket < pg_catalog.upper(x.tickets) OFFSET 0) AS u
+         WHERE t.home = latest.home AND NOT EXISTS (SELECT FROM pgaa.late_commit AS c WHERE c.id = pgaa.late_commit_id(u.term, u.ticket))
+         ORDER BY t.era DESC, t.number DESC, u.ticket DESC
+    LOOP
+        PERFORM pgaa.undo_commit(logged);
+        has_undone := true;
+    END LOOP;
+    FOR restored IN
+        SELECT c.id FROM pgaa.late_commit AS c JOIN pgaa.history_of(latest.id) AS h ON h.term = c.term AND h.kept @> c.ticket
+          JOIN pgaa.term AS t ON t.id = c.term
+         ORDER BY t.era, t.number, c.ticket
+    LOOP
+        PERFORM pgaa.write_saved_changes(restored);
+        DELETE FROM pgaa.saved_change AS s WHERE s.late_commit = restored;
+        DELETE FROM pgaa.late_commit AS c WHERE c.id = restored;
+    END LOOP;
+    -- Changes of tables without a key may have looked for the rows that are back now.
+    FOR missed IN SELECT u.ctid, u.old_row, u.new_row, pg_catalog.to_regclass(pgaa.present_name(u.relation)) AS target
+                    FROM pgaa.unapplied_change AS u WHERE has_undone ORDER BY u.arrived_at, u.ctid LOOP
+        CONTINUE WHEN missed.target IS NULL;
+        IF pgaa.apply_row_change(missed.target, missed.old_row, missed.new_row, NULL) THEN
+            DELETE FROM pgaa.unapplied_change AS u WHERE u.ctid = missed.ctid;
+        END IF;
+    END LOOP;
+    PERFORM pgaa.check_deferred();
+EXCEPTION WHEN OTHERS OR assert_failure THEN
+    IF pgaa.is_transient(SQLSTATE) THEN
+        RAISE;
+    END IF;
+    -- The stream stops here, and the agent resynchronises this node.
+    RAISE EXCEPTION 'this node can''t undo a late commit of a former home: %', SQLERRM USING ERRCODE = 'PGAA3';
+END
+$function$;
+
+-- The trigger of pgaa.term. Each node follows the term by itself, so nothing of that is relayed.
+CREATE OR REPLACE FUNCTION pgaa.receive_term() RETURNS trigger LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+    -- A join copies the table.
+    IF NOT pg_catalog.current_setting('application_name') ^@ 'pglogical apply' THEN
+        RETURN NULL;
+    END IF;
+    -- After a forced move the former home writes until it learns of the new term, at the latest here.
+    PERFORM pgaa.enter_site_phase(NEW.number, 0, 0, NEW.home, false) WHERE NOT pgaa.is_superseded(NEW.id);
+    PERFORM pgaa.lock_home(NEW.home), pgaa.invalidate_relation(TG_RELID);
+    IF NOT pgaa.is_superseded(NEW.id) THEN
+        PERFORM pg_catalog.pg_logical_emit_message(true, 'pgaa.trigger_begin', '');
+        PERFORM pgaa.follow_history(NEW);
+        PERFORM pg_catalog.pg_logical_emit_message(true, 'pgaa.trigger_end', '');
     END IF;
     RETURN NULL;
 END
 $function$;
 
--- A row that a later home has written stays. So does one that the author has written in a later term. But an update doesn't send
--- the columns of a merged table that it leaves alone, nor such a large value. So a row also gets the values that its version has on the
--- publishing node.
-CREATE OR REPLACE FUNCTION pgaa.undo_change(one pgaa.held_change) RETURNS void LANGUAGE plpgsql AS $function$
-DECLARE
-    next_term timestamptz := CASE one.home
-        WHEN 0 THEN (SELECT t.began_at FROM pgaa.home_term AS t WHERE t.node = one.author AND t.term > one.term)
-        ELSE (SELECT t.began_at FROM pgaa.lease_term AS t WHERE t.home = one.home AND t.node = one.author AND t.term > one.term) END;
-    step record;
-    met record;
-    is_late boolean;
-BEGIN
-    FOR step IN SELECT nullif(p.pair -> 0, 'null') AS found, nullif(p.pair -> 1, 'null') AS put, (p.pair ->> 2)::numeric AS put_at,
-                       p.pair -> 3 IS NOT NULL AS is_increment
-                  FROM pg_catalog.jsonb_array_elements(one.undo) AS p(pair) LOOP
-        IF step.is_increment THEN
-            PERFORM pgaa.place_row(one.target, step.found, step.put, NULL);
-            CONTINUE;
-        ELSIF pgaa.key_index(one.target) IS NOT NULL THEN
-            met := pgaa.find_row(one.target, step.found, true);
-            is_late := met.origin = pgaa.origin_of(one.author) AND met.committed_at >= one.committed_at
-                       AND met.committed_at < coalesce(next_term, 'infinity');
-            CONTINUE WHEN met.fields IS NOT DISTINCT FROM step.put;
-            IF met.fields IS NOT NULL AND (is_late OR met.is_rewritten OR extract(epoch FROM met.committed_at) = step.put_at) IS NOT TRUE THEN
-                -- The publishing node lacked this version.
-                PERFORM pgaa.compare_whole(pgaa.name_of(one.target)) WHERE pgaa.is_merged_table(one.target);
-                CONTINUE;
-            END IF;
-            IF is_late AND met.committed_at > one.committed_at THEN
-                INSERT INTO pgaa.displaced_commit (committed_at, relation, key, home)
-                VALUES (met.committed_at, one.relation, pgaa.key_in(step.found, one.target), one.home);
-            END IF;
-            step.found := CASE WHEN met.fields IS NOT NULL THEN step.found END;
-        END IF;
-        PERFORM pgaa.place_row(one.target, step.found, step.put, 'infinity');
-    END LOOP;
-END
-$function$;
-
--- Undoes the held changes, the last one first. One can fail until another is undone, such as that of a commit which is withdrawn later.
--- Returns whether none is left.
-CREATE OR REPLACE FUNCTION pgaa.undo_held_changes() RETURNS boolean LANGUAGE plpgsql AS $function$
-DECLARE
-    one pgaa.held_change;
-    has_advanced boolean := true;
-    is_left boolean := true;
-BEGIN
-    WHILE has_advanced AND is_left LOOP
-        has_advanced := false;
-        is_left := false;
-        FOR one IN SELECT h.* FROM pgaa.held_change AS h WHERE h.undo IS NOT NULL ORDER BY h.committed_at DESC, h.place DESC LOOP
-            BEGIN
-                PERFORM pgaa.undo_change(one);
-                DELETE FROM pgaa.held_change AS h WHERE h.incident = one.incident AND h.place = one.place;
-                has_advanced := true;
-            EXCEPTION WHEN OTHERS OR assert_failure THEN
-                IF pgaa.is_transient(SQLSTATE) THEN
-                    RAISE;
-                END IF;
-                is_left := true;
-            END;
-        END LOOP;
-    END LOOP;
-    RETURN NOT is_left;
-END
-$function$;
-
--- The trigger of pgaa.withdrawn_change, for the last entry of a commit. Each node undoes it by itself, so nothing of this is relayed.
+-- The trigger of pgaa.withdrawn_change, for the entry with which a member of 0.6.0 ends a withdrawal. This node has applied that commit.
 CREATE OR REPLACE FUNCTION pgaa.receive_withdrawal() RETURNS trigger LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
-DECLARE
-    missed record;
-    site int8 := coalesce(NEW.relation::int8, 0);
 BEGIN
-    -- A join copies the table.
-    IF NOT pg_catalog.current_setting('application_name') ^@ 'pglogical apply' THEN
-        RETURN NEW;
+    IF pg_catalog.current_setting('application_name') ^@ 'pglogical apply' THEN
+        PERFORM pgaa.compare_whole(t.relation) FROM (SELECT DISTINCT w.relation FROM pgaa.withdrawn_change AS w WHERE w.incident = NEW.incident) AS t;
     END IF;
-    PERFORM pg_catalog.pg_logical_emit_message(true, 'pgaa.trigger_begin', '');
-    INSERT INTO pgaa.withdrawn_commit VALUES (NEW.incident, NEW.committed_at) ON CONFLICT DO NOTHING;
-    IF FOUND THEN
-        INSERT INTO pgaa.held_change
-        SELECT w.*, t.oid, NULL, NULL, pg_catalog.clock_timestamp(), site
-          FROM pgaa.withdrawn_change AS w, pg_catalog.to_regclass(pgaa.present_name(w.relation)) AS t(oid)
-         WHERE w.incident = NEW.incident AND w.undo IS NOT NULL AND t.oid IS NOT NULL;
-        IF pgaa.undo_held_changes() THEN
-            DELETE FROM pgaa.displaced_commit AS d
-             WHERE d.committed_at IS NULL AND d.home = site OR d.committed_at IN (SELECT c.committed_at FROM pgaa.withdrawn_commit AS c);
-        ELSE
-            INSERT INTO pgaa.displaced_commit (committed_at, relation, home)
-            SELECT NEW.committed_at, pg_catalog.min(h.relation), site FROM pgaa.held_change AS h WHERE h.undo IS NOT NULL;
-        END IF;
-        -- Changes of tables without a key that have looked for the rows which are back now.
-        FOR missed IN SELECT u.ctid, u.relation, u.old_row, u.new_row, pg_catalog.to_regclass(pgaa.present_name(u.relation)) AS target
-                        FROM pgaa.unapplied_change AS u ORDER BY u.arrived_at, u.ctid LOOP
-            CONTINUE WHEN missed.target IS NULL;
-            IF pgaa.apply_row_change(missed.target, missed.old_row, missed.new_row, NULL) THEN
-                DELETE FROM pgaa.unapplied_change AS u WHERE u.ctid = missed.ctid;
-            ELSE
-                PERFORM pgaa.note_displaced(NULL, NULL, missed.relation, NULL);
-            END IF;
-        END LOOP;
-    END IF;
-    PERFORM pg_catalog.pg_logical_emit_message(true, 'pgaa.trigger_end', '');
     RETURN NEW;
-END
-$function$;
-
--- Lets applications read again if this node has applied what another one had 30 s after a commit was displaced: no node withdraws that
--- one, or it can't be undone. It becomes an incident.
-CREATE OR REPLACE FUNCTION pgaa.report_displaced() RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
-BEGIN
-    IF (SELECT pg_catalog.max(d.noted_at) + interval '30 s' FROM pgaa.displaced_commit AS d)
-       < (SELECT pg_catalog.max(c.timestamp) FROM pgaa.heartbeat AS b, pg_catalog.pg_xact_commit_timestamp_origin(b.xmin) AS c WHERE c.roident <> 0)
-    THEN
-        PERFORM pgaa.compare_whole(t.relation)
-           FROM (SELECT h.relation FROM pgaa.held_change AS h WHERE h.undo IS NOT NULL UNION SELECT d.relation FROM pgaa.displaced_commit AS d) AS t;
-        WITH reported AS (DELETE FROM pgaa.displaced_commit AS d RETURNING d.*)
-        INSERT INTO pgaa.incident_outbox (id, kind, relation, key, other_relation)
-        SELECT pgaa.incident_id('late', r.relation, coalesce(r.key, '{}'), extract(epoch FROM coalesce(r.committed_at, r.noted_at))::text),
-               'late', r.relation, coalesce(r.key, '{}'), r.relation
-          FROM reported AS r ON CONFLICT DO NOTHING;
-        DELETE FROM pgaa.held_change AS h WHERE h.undo IS NOT NULL;
-    END IF;
 END
 $function$;

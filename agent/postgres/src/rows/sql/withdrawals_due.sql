@@ -1,2 +1,0 @@
--- Is a late commit still to be published or undone? Reads only.
-SELECT EXISTS (SELECT FROM pgaa.held_change) OR EXISTS (SELECT FROM pgaa.displaced_commit)
