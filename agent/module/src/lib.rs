@@ -96,5 +96,6 @@ fn install_hooks() {
     session::jobs::install();
     session::notify::install();
     session::roles::install();
+    session::suspended_roles::install();
     session::mesh_locks::install();
 }

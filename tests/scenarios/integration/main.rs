@@ -58,6 +58,7 @@ mod repack;
 mod restore;
 mod resume;
 mod resync;
+mod revocations;
 mod roles;
 mod rollback;
 mod row_locks;

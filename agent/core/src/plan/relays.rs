@@ -217,7 +217,10 @@ fn classify_supply(
         }
         _ if !facts.worker => !lasts(inputs.memory.down_since.get(name), STILL),
         _ => {
-            facts.order.is_in_transaction || stream.still_for.min(facts.order.worker_age) < IDLE_MAX
+            // The receiver connects anew for a relay, while its worker stays.
+            let age = relay_age(view, name)
+                .map_or(facts.order.worker_age, |it| it.min(facts.order.worker_age));
+            facts.order.is_in_transaction || stream.still_for.min(age) < IDLE_MAX
         }
     };
     if works {
@@ -225,6 +228,15 @@ fn classify_supply(
     } else {
         Supply::Unavailable
     }
+}
+
+/// How long ago a subscription has last begun to relay an author.
+fn relay_age(view: &View<'_>, name: &str) -> Option<Duration> {
+    let authors = view.postgres.subscriptions.iter();
+    let authors =
+        authors.filter(|(_, it)| matches!(&it.order.route, Route::Relayed(peer) if peer == name));
+    let began = authors.filter_map(|(author, _)| view.inputs.memory.relayed.get(author)?.since);
+    began.map(|it| view.inputs.now.since(it)).min()
 }
 
 /// Returns whether the routes stay as they are.

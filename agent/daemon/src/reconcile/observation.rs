@@ -75,6 +75,8 @@ impl NodeObserver {
             if node.server.remember(facts) {
                 node.for_cluster.formation.wake();
             }
+        } else {
+            node.server.note_outage();
         }
         if postgres.known().map(|facts| facts.catalog) != Some(self.catalog.digest) {
             self.catalog = postgres.known().map(own_catalog).unwrap_or_default();

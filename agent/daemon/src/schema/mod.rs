@@ -12,6 +12,7 @@ mod owners;
 mod partitions;
 mod ranges;
 mod report;
+mod revocations;
 mod servers;
 mod statistics;
 mod structure;
@@ -32,6 +33,7 @@ pub async fn run_jobs(node: Arc<SchemaContext>) {
         owners::run(&node),
         partitions::run(&node),
         ranges::run(&node),
+        revocations::run(&node),
         servers::run(&node),
         statistics::run(&node),
         structure::run(&node),

@@ -26,6 +26,7 @@ pub struct ServerState {
     facts: Mutex<Option<Arc<PostgresFacts>>>,
     /// The series of this agent's heartbeats; 0 until it has observed and published its slots.
     series: AtomicU64,
+    outages: AtomicU64,
     summary: watch::Sender<LocalFacts>,
     migrated: watch::Sender<bool>,
     forming: watch::Sender<bool>,
@@ -51,6 +52,16 @@ impl ServerState {
     #[must_use]
     pub fn last_facts(&self) -> Option<Arc<PostgresFacts>> {
         self.facts.lock().clone()
+    }
+
+    /// How many observations of the local server have failed.
+    #[must_use]
+    pub fn outages(&self) -> u64 {
+        self.outages.load(Ordering::Relaxed)
+    }
+
+    pub fn note_outage(&self) {
+        self.outages.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Keeps an observation. Returns whether its summary has changed.

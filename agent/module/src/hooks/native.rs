@@ -58,6 +58,7 @@ fn function_by_name(name: &[u8]) -> Option<Function> {
         b"enter_home_phase" | b"enter_site_phase" => crate::session::home::calls::enter_home_phase,
         b"renew_home" | b"renew_site_home" => crate::session::home::calls::renew_home,
         b"invalidate_relation" => invalidate_relation,
+        b"suspend_roles" => crate::session::suspended_roles::suspend_roles,
         b"allow_jobs" => crate::session::home::calls::allow_jobs,
         b"emit_message" => crate::mesh::own_table::emit_message,
         b"is_unseen" if worker::applies_for_mesh() => crate::apply::order::is_unseen,

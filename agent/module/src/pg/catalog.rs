@@ -300,6 +300,12 @@ pub fn column_number(table: Oid, column: &CStr) -> i16 {
     unsafe { pg_sys::get_attnum(table, column.as_ptr()) }
 }
 
+/// Is the user that role, or a member of it? A superuser isn't a member of all roles here.
+pub fn is_member(user: Oid, role: Oid) -> bool {
+    // SAFETY: catalog lookups.
+    unsafe { pg_sys::is_member_of_role_nosuper(user, role) }
+}
+
 /// The names of these roles, and of all that they may be members of, directly or not.
 pub fn names_with_groups(roles: &[Oid]) -> BTreeSet<CString> {
     let (mut seen, mut open) = (BTreeSet::new(), roles.to_vec());

@@ -27,3 +27,4 @@ pub mod run_as;
 pub mod scaffolding;
 pub mod setval;
 pub mod statement;
+pub mod suspended_roles;

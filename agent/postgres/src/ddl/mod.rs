@@ -9,6 +9,7 @@ pub(super) mod indexes;
 pub(super) mod lease;
 pub(super) mod order;
 mod partitions;
+mod revocations;
 pub(super) mod roles;
 pub(super) mod sequences;
 pub(super) mod view_queue;

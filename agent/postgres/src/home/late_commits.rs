@@ -42,7 +42,7 @@ impl Home {
             .await?;
         for home in scalar::<Vec<i64>>(due.name, &found)? {
             // Not from the pool: code of users runs in it.
-            let session = self.pool.open(Purpose::Copy).await?;
+            let session = self.pool.open(Purpose::Apply).await?;
             while scalar(replay.name, &session.row(&replay, &[&home]).await?)? {}
         }
         Ok(())

@@ -83,6 +83,7 @@ const FILES: &[Sql] = files![
     "roles/apply",
     "roles/publish",
     "roles/owners",
+    "roles/revocations",
     "messages/notifications",
     "messages/large_objects",
     "extensions/jobs",

@@ -1,22 +1,25 @@
 //! Each node undoes late commits by itself, whatever has become of the stand-in.
 
 use super::{await_writer, play_with, run_as, session_of};
-use crate::RECOVERY_MAX;
+use crate::hand_over::two_sites;
+use crate::{RECOVERY_MAX, seconds};
 use anyhow::{Result, ensure};
 use pgaa_harness::answers::{await_admin_answer, await_answer};
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::node::Node;
+use pgaa_harness::sites::site_roles;
+use std::thread::sleep;
 
-const ACCOUNTS: &str = "create table account (id int primary key, balance int); insert into account select generate_series(1, 4), 100;
-    grant all on account to public";
+const ACCOUNTS: &str = "create table purse (id int primary key, balance int); insert into purse select generate_series(1, 4), 100;
+    grant all on purse to public";
 
-const BALANCES: &str = "select string_agg(balance::text, ' ' order by id) from account";
+const BALANCES: &str = "select string_agg(balance::text, ' ' order by id) from purse";
 
 const INCIDENTS: &str = "select string_agg(kind, ' ') from pgaa.open_incidents()";
 
 fn transfer(from: u8, to: u8, amount: u8) -> String {
     format!(
-        "update account set balance = balance + case id when {to} then {amount} else -{amount} end where id in ({from}, {to})"
+        "update purse set balance = balance + case id when {to} then {amount} else -{amount} end where id in ({from}, {to})"
     )
 }
 
@@ -42,29 +45,44 @@ fn split_home(cluster: &Cluster, servers: &[&Node], tables: &str) -> Result<()> 
         .map(drop)
 }
 
-/// The stand-in's term is known only to itself and the third server, which then votes for the former home.
+/// The first server fails with an unsent transfer, and then its stand-in with another. The first returns before the stand-in.
+fn fail_twice(cluster: &Cluster, [a, b]: [&Node; 2], voter: &Node) -> Result<()> {
+    a.application_sql(ACCOUNTS)?;
+    await_answer(cluster, &[a, b], BALANCES, "100 100 100 100")?;
+    let commit_alone = |server: &Node, statement: &str| {
+        await_writer(cluster, 0, server)?;
+        let session = session_of(0, server)?;
+        session.query(&format!("begin; {statement}"))?;
+        cluster.net.isolate(server.name())?;
+        session.query("commit").map(drop)
+    };
+    commit_alone(a, &transfer(1, 2, 10))?;
+    commit_alone(b, &transfer(1, 3, 1))?;
+    // Long enough for its streams to count as idle.
+    sleep(seconds(10));
+    cluster.net.reconnect(a.name(), voter.name())?;
+    await_writer(cluster, 0, a)?;
+    await_answer(cluster, &[a], BALANCES, "90 110 100 100")?;
+    run_as(0, a, &transfer(1, 4, 5))?;
+    cluster.net.heal()?;
+    await_answer(cluster, &[a, b], BALANCES, "85 110 100 105")?;
+    await_admin_answer(cluster, &[a, b], INCIDENTS, "withdrawn")
+}
+
+/// The third server relays the stand-in's term, and replays the first transfer.
 #[test]
-fn a_home_that_returns_before_its_stand_in_keeps_its_own_commits() -> Result<()> {
+fn a_home_returns_while_its_stand_in_is_cut_off() -> Result<()> {
     play_with(3, "", |cluster, servers| {
-        let (a, b, c) = (servers[0], servers[1], servers[2]);
-        a.application_sql(ACCOUNTS)?;
-        await_answer(cluster, servers, BALANCES, "100 100 100 100")?;
-        let commit_alone = |server: &Node, statement: &str| {
-            let session = session_of(0, server)?;
-            session.query(&format!("begin; {statement}"))?;
-            cluster.net.isolate(server.name())?;
-            session.query("commit").map(drop)
-        };
-        commit_alone(a, &transfer(1, 2, 10))?;
-        await_writer(cluster, 0, b)?;
-        commit_alone(b, &transfer(1, 3, 1))?;
-        cluster.net.reconnect(a.name(), c.name())?;
-        await_writer(cluster, 0, a)?;
-        await_answer(cluster, &[a, c], BALANCES, "90 110 100 100")?;
-        run_as(0, a, &transfer(1, 4, 5))?;
-        cluster.net.heal()?;
-        await_answer(cluster, servers, BALANCES, "85 110 100 105")?;
-        await_admin_answer(cluster, servers, INCIDENTS, "withdrawn")
+        fail_twice(cluster, [servers[0], servers[1]], servers[2])?;
+        await_answer(cluster, servers, BALANCES, "85 110 100 105")
+    })
+}
+
+/// No other server learns of the stand-in's term, so the next one continues the first.
+#[test]
+fn a_term_that_the_next_winner_does_not_know_is_undone() -> Result<()> {
+    two_sites::play(&site_roles(2), |sites| {
+        fail_twice(sites.cluster, sites.servers, sites.witness)
     })
 }
 

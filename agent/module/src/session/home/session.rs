@@ -5,7 +5,7 @@ use super::{MESH, SHARED, Term, ties, undo_log};
 use crate::locks;
 use crate::pg::tree::Tree;
 use crate::pg::{self, copy_bytes, parameters};
-use crate::session::copies;
+use crate::session::{copies, suspended_roles};
 use pgrx::pg_sys::{self, NodeTag, XactEvent};
 use pgrx::{PgSqlErrorCode, ereport, pg_guard};
 use std::cell::Cell;
@@ -72,6 +72,7 @@ fn update_belonging() -> Belonging {
 /// Runs before each statement, so it outlasts `BEGIN READ WRITE`. PostgreSQL then refuses writes and row locks itself.
 #[pg_guard]
 pub extern "C-unwind" fn fence_writes() {
+    suspended_roles::check_statement();
     ties::check_term();
     let state = match TRANSACTION.get() {
         Transaction::Unfenced => match update_belonging() {

@@ -97,6 +97,7 @@ $function$;
 CREATE OR REPLACE FUNCTION pgaa.refuse_nullable_counter(relation oid, column_number int4) RETURNS void LANGUAGE plpgsql AS $function$
 DECLARE
     it record;
+    has_values boolean;
 BEGIN
     SELECT a.attname, pg_catalog.pg_get_userbyid(c.relowner) AS owner INTO it
       FROM pg_catalog.pg_attribute AS a
@@ -106,8 +107,16 @@ BEGIN
      WHERE a.attrelid = refuse_nullable_counter.relation AND a.attnum = column_number AND NOT a.attnotnull AND NOT t.typnotnull;
     IF NOT FOUND THEN
         RETURN;
-    ELSIF NOT EXISTS (SELECT FROM pgaa.run_as(it.owner, NULL, pg_catalog.format(
-              'SELECT $1 FROM %s HAVING pg_catalog.bool_and(%I IS NOT NULL)', relation::regclass, it.attname), '{}', '{}', '{}')) THEN
+    END IF;
+    -- This is a user's session, and the rollback restores the settings that pgaa.run_as() resets.
+    BEGIN
+        has_values := EXISTS (SELECT FROM pgaa.run_as(it.owner, NULL, pg_catalog.format(
+            'SELECT $1 FROM %s HAVING pg_catalog.bool_and(%I IS NOT NULL)', relation::regclass, it.attname), '{}', '{}', '{}'));
+        RAISE EXCEPTION 'undone' USING ERRCODE = 'PGAA1';
+    EXCEPTION WHEN SQLSTATE 'PGAA1' THEN
+        NULL;
+    END;
+    IF NOT has_values THEN
         RAISE EXCEPTION '%.% can''t have @merge(add): it allows NULL', relation::regclass, pg_catalog.quote_ident(it.attname)
             USING ERRCODE = 'invalid_table_definition', HINT = 'Set it NOT NULL first.';
     END IF;

@@ -115,8 +115,8 @@ BEGIN
 END
 $function$;
 
--- Returns whether it has withdrawn the commit instead.
-CREATE OR REPLACE FUNCTION pgaa.replay_commit(late pgaa.late_commit) RETURNS boolean LANGUAGE plpgsql AS $function$
+-- Returns whether it has withdrawn the commit instead. It gives way before a deadlock with an application is detected.
+CREATE OR REPLACE FUNCTION pgaa.replay_commit(late pgaa.late_commit) RETURNS boolean LANGUAGE plpgsql SET lock_timeout = '400ms' AS $function$
 DECLARE
     logged pgaa.undo_log := (SELECT u FROM pgaa.undo_log AS u WHERE (u.term, u.ticket) = (late.term, late.ticket));
     obstacle record := pgaa.find_dependent_change(late);
@@ -154,9 +154,9 @@ END
 $function$;
 
 -- Replays the first pending commits of a home, if this server is that home. Returns whether there were any. It holds the locks of
--- applications' rows, so it ends soon, and gives way before a deadlock is detected.
+-- applications' rows, so it ends soon. The session must fire only the triggers that an apply worker does.
 CREATE OR REPLACE FUNCTION pgaa.replay_late_commits(wanted int8) RETURNS boolean
-    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET session_replication_role = replica SET lock_timeout = '400ms' AS $function$
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
     late pgaa.late_commit;
     has_replayed boolean := false;
