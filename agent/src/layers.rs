@@ -197,10 +197,22 @@ fn a_layer_imports_only_those_below_it() {
     );
 }
 
+#[test]
+fn each_part_of_the_shared_memory_has_its_own_name() {
+    let sources = MODULE.iter().flat_map(|it| layer_sources("module/src", it));
+    let code: String = sources.map(|it| it.1).collect();
+    let declarations = ["::locked(c\"", "::atomic(c\"", "Area{name:c\""];
+    let rests = declarations.iter().flat_map(|it| code.split(it).skip(1));
+    let mut names = Vec::from_iter(rests.filter_map(|it| it.split('"').next()));
+    names.sort_unstable();
+    assert!(!names.is_empty() && names.iter().all(|it| it.starts_with("pgaa")));
+    assert!(names.is_sorted_by(|a, b| a < b), "{names:?}");
+}
+
 /// `pg/` wraps the server's interfaces. Lower this number when a wrapper replaces blocks elsewhere.
 #[test]
 fn unsafe_code_outside_the_wrappers_does_not_grow() {
-    const BLOCKS_MAX: usize = 556;
+    const BLOCKS_MAX: usize = 552;
     let layers = MODULE.iter().filter(|layer| **layer != "pg");
     let sources = layers.flat_map(|layer| layer_sources("module/src", layer));
     let blocks: usize = sources.map(|it| it.1.matches("unsafe{").count()).sum();

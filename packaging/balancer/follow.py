@@ -106,6 +106,14 @@ def reload_pooler(is_renewed: bool) -> None:
         hidden.rename(pem)
 
 
+def update_clients() -> None:
+    """HAProxy reads the file only when it starts."""
+    path = directory / "clients.txt"
+    wanted, present = set(path.read_text().split()), set(haproxy(f"show acl {path}").split()[1::2])
+    for network in sorted(wanted ^ present, key=present.__contains__):
+        haproxy(f"{'add' if network in wanted else 'del'} acl {path} {network}")
+
+
 def follow_mesh() -> None:
     """The node that takes the writes is right. Any other may be out of date, so it can only add servers."""
     global mesh
@@ -125,6 +133,8 @@ def follow_mesh() -> None:
                     store(directory / Path(name).name, file["text"])
                     stamps[name] = file["stamp"]
                 reload_pooler(pem.name in files)
+            with suppress(OSError):
+                update_clients()
         elif not was_silent:
             print("no node answers; if the mesh's network.balancer_key has changed, print this user-data again")
         was_silent = not answers

@@ -8,6 +8,7 @@ pub mod deadlines;
 pub mod durable;
 pub mod events;
 pub mod failpoint;
+pub mod login_rule;
 pub mod machine;
 pub mod trust;
 pub mod user_data;

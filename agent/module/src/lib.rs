@@ -95,6 +95,8 @@ fn install_hooks() {
     apply::conflicts::install();
     session::jobs::install();
     session::notify::install();
+    session::pooled::install();
+    mesh::privileges::install();
     session::roles::install();
     session::suspended_roles::install();
     session::mesh_locks::install();

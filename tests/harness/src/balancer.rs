@@ -4,7 +4,6 @@ use crate::command::{as_server_in, clean, server_directory, server_file};
 use crate::node::Node;
 use crate::process::Daemon;
 use anyhow::{Context, Result};
-use pgaa_base::user_data::INDENT;
 use std::fs;
 
 /// The example as it is shipped.
@@ -46,13 +45,14 @@ pub fn start_service(name: &str, words: &[&str], host: &Node) -> Result<Daemon> 
 
 /// One file of user-data.
 fn written_file(user_data: &str, name: &str) -> Result<String> {
-    let entry = user_data.split_once(&format!("/{name}\n"));
-    let content = entry.and_then(|(_, rest)| rest.split_once("content: |\n"));
+    let mut entries = user_data.split("\n- path: ");
+    let entry = entries.find(|it| it.lines().next().is_some_and(|path| path.ends_with(name)));
+    let content = entry.and_then(|it| it.split_once("content: |\n"));
     let lines = content
         .with_context(|| format!("there is no {name}"))?
         .1
         .lines();
-    let lines = lines.map_while(|it| it.strip_prefix(INDENT).or(it.is_empty().then_some("")));
+    let lines = lines.map_while(|it| it.strip_prefix("   ").or(it.is_empty().then_some("")));
     Ok(lines.map(|it| format!("{it}\n")).collect())
 }
 
@@ -74,7 +74,13 @@ pub fn start_printed(user_data: &str, host: &Node) -> Result<[Daemon; 3]> {
                 .fold(written_file(user_data, name)?, relocate),
         )
     };
-    for name in ["pgaa.json", "pgbouncer.ini", "follow.py"] {
+    for name in [
+        "pgaa.json",
+        "pgbouncer.ini",
+        "follow.py",
+        "hba.conf",
+        "clients.txt",
+    ] {
         server_file(&directory.join(name), &relocated(name)?, 0o600)?;
     }
     let snakeoil = fs::read_to_string("/etc/ssl/private/ssl-cert-snakeoil.key")?

@@ -156,6 +156,9 @@ alter table computed add any_later timestamptz default clock_timestamp(), add an
 create function hidden_dice(float8 default random()) returns float8 immutable language sql as 'select $1';
 alter table computed add any_hidden float8 default hidden_dice();
 alter table computed alter any_dice type numeric using hidden_dice();
+create function actor() returns text stable language sql return session_user;
+alter table computed add author varchar(20);
+alter table computed alter author type text using coalesce(author, actor());
 insert into computed overriding system value values (-1, 2, 3);
 
 -- unique values that change hands, and those with nulls

@@ -257,7 +257,13 @@ fn pgbouncer(cluster: &Cluster, host: &Node, members: &[&Node]) -> Result<Daemon
     let at = |name: &str| host.file("pgbouncer").join(name).display().to_string();
     let users = members[0].sql(&secret)?;
     server_file(Path::new(&at("userlist.txt")), &users, 0o600)?;
+    server_file(
+        Path::new(&at("hba.conf")),
+        &members[0].order(&["balancer", "hba.conf"])?,
+        0o600,
+    )?;
     let text = PGBOUNCER
+        .replace("/etc/pgbouncer/hba.conf", &at("hba.conf"))
         .replace("/etc/pgbouncer/userlist.txt", &at("userlist.txt"))
         .replace("/var/run/postgresql/pgbouncer.pid", &at("pid"))
         .replace("/var/run/postgresql", &at(""))

@@ -29,7 +29,7 @@ fn open_port(address: Option<SocketAddr>, setting: &str, usual: u16) -> anyhow::
     })
 }
 
-/// A load balancer for the present members, without logins.
+/// A load balancer for the present members, without logins and rules.
 pub(super) fn balancer_for(node: &AgentState, site: Option<String>) -> anyhow::Result<Balancer> {
     let roster = node.cluster.roster().context(UNREADY)?;
     let mut records: Vec<_> = roster.records.values().collect();
@@ -46,6 +46,7 @@ pub(super) fn balancer_for(node: &AgentState, site: Option<String>) -> anyhow::R
         nodes: nodes.collect(),
         site,
         logins: Vec::new(),
+        rules: Vec::new(),
     })
 }
 
@@ -103,6 +104,11 @@ pub(super) async fn describe_balancer(
         balancer.site.as_deref().is_none_or(|it| sites.contains(it)),
         "no server is in that site: the sites are {sites:?}"
     );
+    ensure!(
+        !node.settings.policy.is_witness,
+        "a witness doesn't know who may log in; run this on a server"
+    );
+    balancer.rules = node.postgres.instance.login_rules().await?;
     let mut details = json!(null);
     if file == BalancerFile::UserData {
         let (mesh, slots) = (

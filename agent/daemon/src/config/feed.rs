@@ -47,9 +47,21 @@ async fn sealed_answer(node: &ConfigContext, from: IpAddr, query: &str) -> anyho
     );
     let mut balancer = balancer_for(node, question.site.clone())?;
     balancer.logins = node.postgres.instance.logins().await?;
-    let text = balancer.render(BalancerFile::Userlist);
-    let stamp = stamp_of(&text);
-    let mut files = BTreeMap::from([("userlist.txt", FeedFile { stamp, text })]);
+    balancer.rules = node.postgres.instance.login_rules().await?;
+    let files = [
+        ("clients.txt", balancer.clients_file()),
+        ("hba.conf", balancer.pooler_rules()),
+        ("userlist.txt", balancer.render(BalancerFile::Userlist)),
+    ];
+    let mut files = BTreeMap::from(files.map(|(name, text)| {
+        (
+            name,
+            FeedFile {
+                stamp: stamp_of(&text),
+                text,
+            },
+        )
+    }));
     files.retain(|name, file| question.stamps.get(*name) != Some(&file.stamp));
     files.extend(new_certificate(node, from, &question)?);
     let answer = FeedAnswer {

@@ -34,8 +34,7 @@ impl Default for Workers {
 // SAFETY: it has no pointers.
 unsafe impl PGRXSharedMemory for Workers {}
 
-// SAFETY: nothing else in the server has this name.
-static WORKERS: PgAtomic<Workers> = unsafe { PgAtomic::new(c"pgaa apply workers") };
+static WORKERS: PgAtomic<Workers> = crate::pg::shared_memory::atomic(c"pgaa apply workers");
 
 static TIMER: OnceLock<Timer> = OnceLock::new();
 

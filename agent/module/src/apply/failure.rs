@@ -42,8 +42,7 @@ struct Errors([Error; ERRORS_MAX]);
 // SAFETY: it contains no pointer.
 unsafe impl PGRXSharedMemory for Errors {}
 
-// SAFETY: nothing else in the server has this name.
-static ERRORS: PgLwLock<Errors> = unsafe { PgLwLock::new(c"pgaa apply errors") };
+static ERRORS: PgLwLock<Errors> = pg::shared_memory::locked(c"pgaa apply errors");
 
 /// The earlier errors of this worker's subscription.
 #[derive(Clone, Copy, Default)]

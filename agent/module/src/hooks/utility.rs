@@ -3,7 +3,8 @@
 use crate::apply::lock_policy;
 use crate::pg::tree::Tree;
 use crate::session::{
-    analyze, confine, home, large_objects, mesh_locks, notify, roles, scaffolding, statement,
+    analyze, confine, home, large_objects, mesh_locks, notify, pooled, roles, scaffolding,
+    statement,
 };
 use pgrx::pg_sys;
 use pgrx::pg_sys::NodeTag::{
@@ -59,6 +60,7 @@ unsafe extern "C-unwind" fn utility_hook(
     }
     confine::statements::check_statement(tree);
     scaffolding::guard::check_statement(tree);
+    pooled::check_statement(tree);
     mesh_locks::before_statement(tree);
     let may_change_homes = home::roles::note_homes(tree);
     // SAFETY: the same. After an error the rollback removes the statement from the stack.

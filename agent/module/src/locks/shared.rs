@@ -145,8 +145,7 @@ struct Nothing(#[expect(dead_code, reason = "shared memory can't be empty")] u8)
 // SAFETY: it contains no pointer.
 unsafe impl PGRXSharedMemory for Nothing {}
 
-// SAFETY: nothing else in the server has this name.
-static GUARD: PgLwLock<Nothing> = unsafe { PgLwLock::new(c"pgaa lock requests") };
+static GUARD: PgLwLock<Nothing> = crate::pg::shared_memory::locked(c"pgaa lock requests");
 
 static mut SHARED: *mut Shared = null_mut();
 static mut SLOTS: *mut Slot = null_mut();

@@ -9,8 +9,7 @@ use std::ffi::{CString, c_char};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::UNIX_EPOCH;
 
-// SAFETY: nothing else in the server has this name.
-static COUNT: PgAtomic<AtomicU64> = unsafe { PgAtomic::new(c"pgaa anomalies") };
+static COUNT: PgAtomic<AtomicU64> = crate::pg::shared_memory::atomic(c"pgaa anomalies");
 
 pub fn install() {
     // It begins at the time, so that a restart changes it too.

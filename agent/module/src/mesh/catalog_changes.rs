@@ -9,8 +9,7 @@ use std::ptr::null_mut;
 use std::sync::atomic::{AtomicI64, Ordering::SeqCst};
 use std::time::UNIX_EPOCH;
 
-// SAFETY: nothing else in the server has this name.
-static COUNT: PgAtomic<AtomicI64> = unsafe { PgAtomic::new(c"pgaa catalog changes") };
+static COUNT: PgAtomic<AtomicI64> = pg::shared_memory::atomic(c"pgaa catalog changes");
 
 thread_local! {
     static HAS_CHANGED: Cell<bool> = const { Cell::new(false) };

@@ -72,8 +72,7 @@ pub struct Flow {
 // SAFETY: it has no pointers.
 unsafe impl PGRXSharedMemory for Flow {}
 
-// SAFETY: nothing else in the server has this name.
-static FLOW: PgAtomic<Flow> = unsafe { PgAtomic::new(c"pgaa flow") };
+static FLOW: PgAtomic<Flow> = crate::pg::shared_memory::atomic(c"pgaa flow");
 
 impl Default for Flow {
     fn default() -> Flow {

@@ -7,8 +7,7 @@ use pgrx::{PgAtomic, pg_guard, pg_shmem_init};
 use std::ffi::c_char;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-// SAFETY: nothing else in the server has this name.
-static IS_UNCONFIRMED: PgAtomic<AtomicBool> = unsafe { PgAtomic::new(c"pgaa layout") };
+static IS_UNCONFIRMED: PgAtomic<AtomicBool> = super::shared_memory::atomic(c"pgaa layout");
 
 pub fn install() {
     pg_shmem_init!(IS_UNCONFIRMED);

@@ -32,6 +32,12 @@ pub fn outer_user() -> pg_sys::Oid {
     unsafe { pg_sys::GetOuterUserId() }
 }
 
+/// The role whose privileges count now.
+pub fn current_user() -> pg_sys::Oid {
+    // SAFETY: copies a variable of this process.
+    unsafe { pg_sys::GetUserId() }
+}
+
 pub fn subtransaction_id() -> pg_sys::SubTransactionId {
     // SAFETY: reads a variable of this process.
     unsafe { pg_sys::GetCurrentSubTransactionId() }

@@ -1,10 +1,22 @@
-//! Shared memory that is too large for a stack, or whose size depends on a setting. `pg_shmem_init!` handles neither.
+//! Shared memory. Each part needs a name of its own that begins with `pgaa`, which a test in `agent/src/layers.rs` checks.
 
-use pgrx::{pg_guard, pg_sys};
+use pgrx::{PgAtomic, PgLwLock, pg_guard, pg_sys};
 use std::cell::RefCell;
 use std::ffi::{CStr, c_void};
 
-/// A part of the shared memory.
+/// A value under a lock, for `pg_shmem_init!`.
+pub const fn locked<T>(name: &'static CStr) -> PgLwLock<T> {
+    // SAFETY: nothing else in the server has this name.
+    unsafe { PgLwLock::new(name) }
+}
+
+/// A value of atomic fields, for `pg_shmem_init!`.
+pub const fn atomic<T>(name: &'static CStr) -> PgAtomic<T> {
+    // SAFETY: nothing else in the server has this name.
+    unsafe { PgAtomic::new(name) }
+}
+
+/// A part that is too large for a stack, or whose size depends on a setting. `pg_shmem_init!` handles neither.
 #[derive(Clone, Copy)]
 pub struct Area {
     pub name: &'static CStr,

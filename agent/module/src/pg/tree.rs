@@ -87,6 +87,7 @@ nodes! {
     CreateTrigger(CreateTrigStmt) = T_CreateTrigStmt, nodes(relation);
     CreateUserMapping(CreateUserMappingStmt) = T_CreateUserMappingStmt, nodes(user);
     CreateView(ViewStmt) = T_ViewStmt, nodes(view);
+    DeclareCursor(DeclareCursorStmt) = T_DeclareCursorStmt;
     Drop(DropStmt) = T_DropStmt, nodes(objects);
     DropOwned(DropOwnedStmt) = T_DropOwnedStmt, nodes(roles);
     DropUserMapping(DropUserMappingStmt) = T_DropUserMappingStmt, nodes(user);

@@ -15,8 +15,7 @@ const KEPT: usize = 16_384;
 // SAFETY: it contains no pointer.
 unsafe impl PGRXSharedMemory for CommitOrder<KEPT> {}
 
-// SAFETY: nothing else in the server has this name.
-static ORDER: PgLwLock<CommitOrder<KEPT>> = unsafe { PgLwLock::new(c"pgaa commit order") };
+static ORDER: PgLwLock<CommitOrder<KEPT>> = pg::shared_memory::locked(c"pgaa commit order");
 
 pub fn install() {
     pg_shmem_init!(ORDER = CommitOrder::EMPTY);

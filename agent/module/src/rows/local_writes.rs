@@ -50,8 +50,7 @@ impl Default for Writes {
 // SAFETY: it has no pointers.
 unsafe impl PGRXSharedMemory for Writes {}
 
-// SAFETY: nothing else in the server has this name.
-static WRITES: PgAtomic<Writes> = unsafe { PgAtomic::new(c"pgaa local writes") };
+static WRITES: PgAtomic<Writes> = pg::shared_memory::atomic(c"pgaa local writes");
 
 thread_local! {
     /// The table that this transaction has written last, and all that it has written or its rows may refer to.

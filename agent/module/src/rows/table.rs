@@ -266,10 +266,10 @@ impl Column {
 
     /// Is one of its values in the TOAST table?
     pub fn is_external(&self, value: Option<pg_sys::Datum>) -> bool {
+        let varlena = value.filter(|_| self.length == Some(-1));
         // SAFETY: a value of variable length begins with its header.
-        value.is_some_and(|it| {
-            self.length == Some(-1)
-                && unsafe { pg_sys::VARATT_IS_1B_E!(it.cast_mut_ptr::<pg_sys::varlena>()) }
+        varlena.is_some_and(|it| unsafe {
+            pg_sys::VARATT_IS_1B_E!(it.cast_mut_ptr::<pg_sys::varlena>())
         })
     }
 

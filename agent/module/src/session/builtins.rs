@@ -1,11 +1,11 @@
 //! Wraps built-in functions whose effects don't reach logical decoding: `setval()`, `pg_notify()` and those of large objects.
-//! Also those that take advisory locks, generate keys, emit a logical message and list a publication's tables.
+//! Also those that take advisory locks, generate keys, change a setting, emit a logical message and list a publication's tables.
 //!
 //! No hook sees their arguments, and libpq calls some without a query. So this changes their entries in the function manager's table.
 
 use super::mesh_locks::advisory_lock;
 use super::scaffolding::publications;
-use super::{large_objects, logical_messages, notify, setval};
+use super::{large_objects, logical_messages, notify, pooled, setval};
 use crate::pg::{self, Call, patch, random_uuids};
 use pgrx::pg_guard;
 use pgrx::pg_sys::{self, Datum, Oid};
@@ -42,6 +42,7 @@ const WRAPPERS: &[(u32, Function)] = &[
     (1574, crate::locks::sequences::nextval),
     (1576, setval::setval),
     (1765, setval::setval),
+    (2078, pooled::set_config),
     (2880, advisory_lock::<false, true, true>),
     (2881, advisory_lock::<true, true, true>),
     (2882, advisory_lock::<false, false, true>),

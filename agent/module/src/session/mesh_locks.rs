@@ -85,6 +85,9 @@ pub extern "C-unwind" fn advisory_lock<
 /// Returns false if another node has the lock.
 #[pg_guard]
 extern "C-unwind" fn enter_advisory(lock: &Advisory, is_entered: &mut bool) -> bool {
+    if lock.outlasts_transaction {
+        super::pooled::refuse_lasting("an advisory lock", ", or use pg_advisory_xact_lock()");
+    }
     let outcome = (!home::is_fenced())
         .then(|| advisory::enter(lock))
         .flatten();

@@ -19,6 +19,7 @@ mod logical_messages;
 pub mod mesh_locks;
 pub mod mesh_settings;
 pub mod notify;
+pub mod pooled;
 pub mod position;
 pub mod raw_text;
 pub mod roles;

@@ -39,6 +39,7 @@ extern "C-unwind" fn is_for_another_node(call: Call) -> bool {
     let is_called = call.arguments().get(2).map_or(true.into(), |it| it.value);
     let oid = Oid::from(sequence.value() as u32);
     let right = pg_sys::ACL_UPDATE as pg_sys::AclMode;
+    crate::mesh::privileges::require_grant(oid, Oid::INVALID, pg_sys::ACL_UPDATE);
     // SAFETY: a catalog lookup.
     let check = || unsafe { pg_sys::pg_class_aclcheck(oid, pg_sys::GetUserId(), right) };
     // SAFETY: the function's arguments are passed by value, and none is null.

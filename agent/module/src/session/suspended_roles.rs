@@ -29,12 +29,10 @@ struct Suspended {
 // SAFETY: plain data without pointers.
 unsafe impl PGRXSharedMemory for Suspended {}
 
-// SAFETY: nothing else in the server has this name.
-static SUSPENDED: PgLwLock<Suspended> = unsafe { PgLwLock::new(c"pgaa suspended roles") };
+static SUSPENDED: PgLwLock<Suspended> = pg::shared_memory::locked(c"pgaa suspended roles");
 
 /// When the suspension ends unless the agent renews it; 0 if there is none.
-// SAFETY: nothing else in the server has this name.
-static UNTIL: PgAtomic<AtomicU64> = unsafe { PgAtomic::new(c"pgaa suspension") };
+static UNTIL: PgAtomic<AtomicU64> = pg::shared_memory::atomic(c"pgaa suspension");
 
 pub fn install() {
     thread_local! {

@@ -68,7 +68,7 @@ pub struct FeedServer {
     pub group: &'static str,
 }
 
-/// One of PgBouncer's files. They have secrets.
+/// One of the balancer's files. Some have secrets.
 #[derive(Serialize)]
 pub struct FeedFile {
     /// Changes when the file must be replaced.

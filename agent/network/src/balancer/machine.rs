@@ -1,8 +1,8 @@
 //! The user-data of a load balancer that follows the mesh.
 
 use super::feed::FeedMesh;
-use super::{Balancer, LOCAL_OPTIONS, REMOTE_OPTIONS};
-use pgaa_base::user_data::FileEntry;
+use super::{Balancer, LOCAL_OPTIONS, REMOTE_OPTIONS, admit_only};
+use pgaa_base::user_data::{FileEntry, INDENT};
 use serde_json::json;
 use std::collections::BTreeMap;
 
@@ -31,7 +31,7 @@ runcmd:
   - cd /run/pgaa-balancer
   - cat /etc/ssl/private/ssl-cert-snakeoil.key /etc/ssl/certs/ssl-cert-snakeoil.pem >pooler.pem && touch userlist.txt
   - install -d -m700 -opostgres /var/lib/pgaa-balancer
-  - install -m600 -opostgres pooler.pem userlist.txt /var/lib/pgaa-balancer/
+  - install -m600 -opostgres pooler.pem userlist.txt hba.conf clients.txt /var/lib/pgaa-balancer/
   - install -m600 -opostgres pgbouncer.ini pgaa.json /etc/pgbouncer/
   - install -m644 haproxy.cfg /etc/haproxy/
   - rm pooler.pem && systemctl enable pgaa-balancer && systemctl restart haproxy pgbouncer pgaa-balancer
@@ -48,6 +48,18 @@ fn compact(text: &str) -> String {
         is_code.then(|| " ".repeat((line.len() - code.len()) / 4) + &kept)
     };
     text.split_inclusive('\n').filter_map(shorten).collect()
+}
+
+/// Shortens an entry of `write_files`: it has the least indentation that YAML allows, and leaves out the default owner.
+fn outdent(entry: &str) -> String {
+    let shorten = |line: &str| match line.strip_prefix(INDENT) {
+        Some(content) => format!("   {content}"),
+        None => line
+            .strip_prefix("  ")
+            .unwrap_or(line)
+            .replace("  owner: root:root\n", ""),
+    };
+    entry.split_inclusive('\n').map(shorten).collect()
 }
 
 impl Balancer {
@@ -87,6 +99,8 @@ impl Balancer {
             FileEntry::secret("/run/pgaa-balancer/pgaa.json", &config.to_string()),
             FileEntry::public("/run/pgaa-balancer/haproxy.cfg", &self.with_slots(slots)),
             FileEntry::public("/run/pgaa-balancer/pgbouncer.ini", PGBOUNCER),
+            FileEntry::public("/run/pgaa-balancer/hba.conf", &self.pooler_rules()),
+            FileEntry::public("/run/pgaa-balancer/clients.txt", &self.clients_file()),
             FileEntry::public("/etc/systemd/system/pgaa-balancer.service", UNIT),
             FileEntry::public("/usr/local/lib/pgaa/follow.py", &compact(SCRIPT)),
         ];
@@ -94,7 +108,7 @@ impl Balancer {
             .iter()
             .map(|(path, text)| FileEntry::program(path, text));
         let entries = entries.into_iter().chain(scripts);
-        let entries = String::from_iter(entries.map(|it| it.to_yaml("root:root")));
+        let entries = String::from_iter(entries.map(|it| outdent(&it.to_yaml("root:root"))));
         format!(
             "#cloud-config\n\
              # A load balancer for a pgaa mesh: PgBouncer on port 6432, and HAProxy on 5432 and 5433. Keep this file secret.\n\
@@ -119,7 +133,10 @@ impl Balancer {
                 line.replace("server @NAME@", &format!("server-template {group} {slots}"))
             }
         };
-        let template = compact(&self.template(1, ""));
+        let template = compact(&admit_only(
+            &self.template(1, ""),
+            "    acl client src -f /var/lib/pgaa-balancer/clients.txt\n",
+        ));
         let lines = template.split_inclusive('\n');
         let lines = lines.map(|line| match line.contains("@NAME@") {
             true => groups.iter().map(|group| expand(line, group)).collect(),

@@ -2,11 +2,13 @@
 //!
 //! Pure. The Helm chart fills in the same template, and the shipped configurations are this module's output.
 
+mod access;
 pub mod feed;
 mod machine;
 
 use clap::ValueEnum;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use pgaa_base::login_rule::LoginRule;
 use pgaa_base::user_data::FileEntry;
 use serde::{Deserialize, Serialize};
 
@@ -38,6 +40,22 @@ fn site_route(site: &str) -> String {
     format!("/home/site?name={}", utf8_percent_encode(site, ESCAPED))
 }
 
+/// Neither PgBouncer's files nor YAML can hold such a character.
+fn is_line_break(character: char) -> bool {
+    character.is_control() || matches!(character, '\u{2028}' | '\u{2029}')
+}
+
+/// Makes each port of an HAProxy configuration refuse the addresses that the lines of the ACL `client` don't name.
+fn admit_only(configuration: &str, client: &str) -> String {
+    let amend = |line: &str| match line.trim_start().starts_with("bind ") {
+        true => format!(
+            "{line}{client}    tcp-request connection reject if {{ src -m found }} !client\n"
+        ),
+        false => line.to_owned(),
+    };
+    configuration.split_inclusive('\n').map(amend).collect()
+}
+
 /// What `pgaa-agent balancer` prints.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
 pub enum BalancerFile {
@@ -52,6 +70,9 @@ pub enum BalancerFile {
     /// /etc/pgbouncer/userlist.txt, with the password hash of each ordinary role
     #[value(name = "userlist.txt")]
     Userlist,
+    /// /etc/pgbouncer/hba.conf, with the addresses from which each role may log in
+    #[value(name = "hba.conf")]
+    PoolerRules,
 }
 
 /// A node behind the load balancer.
@@ -76,6 +97,8 @@ pub struct Balancer {
     pub site: Option<String>,
     /// Roles, each with its password hash.
     pub logins: Vec<(String, String)>,
+    /// Those of the servers. Without any, the files admit only the balancer's own machine.
+    pub rules: Vec<LoginRule>,
 }
 
 impl Balancer {
@@ -84,7 +107,17 @@ impl Balancer {
     pub fn render(&self, file: BalancerFile) -> String {
         match file {
             BalancerFile::UserData => self.user_data(),
-            BalancerFile::Haproxy => format!("{GLOBAL_OF_A_MACHINE}\n{}", self.proxies("")),
+            BalancerFile::Haproxy => {
+                let clients = self
+                    .client_networks()
+                    .into_iter()
+                    .map(|it| format!("    acl client src {it}\n"));
+                format!(
+                    "{GLOBAL_OF_A_MACHINE}\n{}",
+                    admit_only(&self.proxies(""), &clients.collect::<String>())
+                )
+            }
+            BalancerFile::PoolerRules => self.pooler_rules(),
             BalancerFile::Pgbouncer => PGBOUNCER.to_owned(),
             BalancerFile::Userlist => self.userlist(),
         }
@@ -128,13 +161,11 @@ impl Balancer {
             .replace("@NAME@", &node.name)
     }
 
-    /// Neither PgBouncer's format nor YAML can hold a name with a line break.
     fn userlist(&self) -> String {
-        let is_odd = |c: char| c.is_control() || matches!(c, '\u{2028}' | '\u{2029}');
         let logins = self
             .logins
             .iter()
-            .filter(|(role, _)| !role.contains(is_odd));
+            .filter(|(role, _)| !role.contains(is_line_break));
         logins
             .map(|(role, hash)| format!("\"{}\" \"{hash}\"\n", role.replace('"', "\"\"")))
             .collect()
@@ -146,6 +177,7 @@ impl Balancer {
             ("haproxy.cfg", BalancerFile::Haproxy),
             ("pgbouncer.ini", BalancerFile::Pgbouncer),
             ("userlist.txt", BalancerFile::Userlist),
+            ("hba.conf", BalancerFile::PoolerRules),
         ];
         let entries: String = files
             .map(|(name, file)| {
@@ -161,7 +193,7 @@ impl Balancer {
              write_files:\n{entries}\
              runcmd:\n  \
              - [install, --mode=0644, /run/pgaa-balancer/haproxy.cfg, /etc/haproxy/]\n  \
-             - [install, --mode=0640, --owner=postgres, --group=postgres, /run/pgaa-balancer/pgbouncer.ini, /run/pgaa-balancer/userlist.txt, /etc/pgbouncer/]\n  \
+             - [install, --mode=0640, --owner=postgres, --group=postgres, /run/pgaa-balancer/pgbouncer.ini, /run/pgaa-balancer/userlist.txt, /run/pgaa-balancer/hba.conf, /etc/pgbouncer/]\n  \
              - [systemctl, restart, haproxy, pgbouncer]\n"
         )
     }
@@ -185,7 +217,7 @@ resolvers containers
     hold nx 2s
 ";
 
-    fn three_nodes(host: impl Fn(usize) -> String) -> Balancer {
+    pub(super) fn three_nodes(host: impl Fn(usize) -> String) -> Balancer {
         let node = |number: usize| BalancedNode {
             name: format!("db{number}"),
             address: format!("{}:5432", host(number)),
@@ -196,6 +228,12 @@ resolvers containers
             probes_port: 7434,
             site: None,
             logins: Vec::new(),
+            rules: vec![LoginRule {
+                database: Some("shop".to_owned()),
+                role: None,
+                network: "10.0.0.0/8".parse().unwrap(),
+                method: pgaa_base::login_rule::LoginMethod::Password,
+            }],
         }
     }
 

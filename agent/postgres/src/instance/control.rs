@@ -8,6 +8,7 @@ use crate::client::pool::Pool;
 use crate::client::purpose::Purpose;
 use crate::client::session::{self, Session, column, scalar, sql};
 use pgaa_base::config::Parameters;
+use pgaa_base::login_rule::{LoginMethod, LoginRule};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -132,6 +133,32 @@ impl Instance {
             ))
         };
         rows.iter().map(login).collect()
+    }
+
+    /// The rules that decide a login over TLS, in their order.
+    pub async fn login_rules(&self) -> Result<Vec<LoginRule>, SqlError> {
+        let sql = sql!("login_rules");
+        let rows = self.pool.pooled(Purpose::Observe).rows(&sql, &[]).await?;
+        let rule = |row: &Row| {
+            let network: String = column(sql.name, row, "network")?;
+            Ok(LoginRule {
+                database: column(sql.name, row, "database")?,
+                role: column(sql.name, row, "role")?,
+                network: network.parse().map_err(|_| SqlError::Unexpected {
+                    what: sql.name,
+                    found: network,
+                })?,
+                method: match (
+                    column(sql.name, row, "refuses")?,
+                    column(sql.name, row, "takes_password")?,
+                ) {
+                    (true, _) => LoginMethod::Refusal,
+                    (false, true) => LoginMethod::Password,
+                    (false, false) => LoginMethod::Other,
+                },
+            })
+        };
+        rows.iter().map(rule).collect()
     }
 
     /// Terminates the session of a transaction, if that is still open.

@@ -87,6 +87,11 @@ const ALLOWED: &[(&str, &str, &str)] = &[
         "it is that of a foreign key, with its schema",
     ),
     (
+        "references.sql",
+        "names an operator without its schema",
+        "it is that of a foreign key, with its schema",
+    ),
+    (
         "0045_site_homes.sql",
         "names ON without its schema",
         "a trigger's events",

@@ -21,6 +21,7 @@ const TYPES: &[&str] = &[
     "char",
     "date",
     "float8",
+    "inet",
     "int2",
     "int4",
     "int8",
@@ -133,7 +134,7 @@ fn collect_query_names(lexemes: &[Lexeme], known: &mut BTreeSet<String>) {
                 let query = is_word(token_at(lexemes, next), &["as"])
                     && (is_sign(token_at(lexemes, next + 1), '(')
                         || is_word(token_at(lexemes, next + 1), &["materialized", "not"]));
-                let declares = is_word(token_before(lexemes, at, 1), &["declare"])
+                let declares = is_word(token_before(lexemes, at, 1), &["declare", "out"])
                     || is_sign(token_before(lexemes, at, 1), ';');
                 let next = token_at(lexemes, at + 1);
                 let variable =

@@ -39,6 +39,7 @@ const FILES: &[Sql] = files![
     "security/run_as",
     "security/applied_code",
     "security/why_refused",
+    "security/require_grant",
     "apply/deferrable",
     "security/transaction_state",
     "lease/known_changes",

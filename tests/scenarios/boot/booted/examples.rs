@@ -188,6 +188,7 @@ pub fn install_proxies(yard: &Yard, proxy: &Machine, node: &Machine) -> Result<(
     for (directory, name) in [
         ("haproxy", "haproxy.cfg"),
         ("pgbouncer", "userlist.txt"),
+        ("pgbouncer", "hba.conf"),
         ("pgbouncer", "pgbouncer.ini"),
     ] {
         let (text, path) = (

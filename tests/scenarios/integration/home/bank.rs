@@ -19,7 +19,7 @@ use std::thread;
 const PYTHON: &str = "/var/cache/pgaa-tests/queue/bin/python";
 
 /// How many planned moves, and how many failures; `ROUNDS` may ask for more.
-const ROUNDS: usize = 5;
+const ROUNDS: usize = 6;
 
 fn bank(host: &Node, members: &[&Node], action: &str) -> Command {
     let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("../queue/bank.py");
@@ -135,26 +135,29 @@ enum Fault {
     Kill,
     /// From the other members. The applications still reach it.
     Cut,
+    /// The same, and its agent is killed.
     CutWithoutAgent,
-    /// The same, and the commits that wait for their copies get cancel requests.
+    /// The same, and it is cut off from the applications too.
+    Unplugged,
+    /// As `Cut`, and the commits that wait for their copies get cancel requests.
     Cancel,
     FullDisk,
 }
 
 fn fail(cluster: &Cluster, members: &[&Node], log: &Log, round: usize) -> Result<()> {
-    use Fault::{Cancel, Cut, CutWithoutAgent, FullDisk, Kill};
-    let fault = [Kill, Cut, CutWithoutAgent, Cancel, FullDisk][round % 5];
+    use Fault::{Cancel, Cut, CutWithoutAgent, FullDisk, Kill, Unplugged};
+    let fault = [Kill, Cut, CutWithoutAgent, Unplugged, Cancel, FullDisk][round % 6];
     let home = await_home(cluster, members)?;
     let rest = others(members, home);
     let filler = home.data_directory().join("base/filler");
     log.measure(cluster, &format!("{fault:?}"), || {
-        if [Kill, CutWithoutAgent].contains(&fault) {
+        if [Kill, CutWithoutAgent, Unplugged].contains(&fault) {
             home.kill9_agent()?;
         }
         match fault {
             Kill => home.kill9_postmaster()?,
-            Cut | Cancel => rest.iter().try_for_each(|node| cluster.net.cut(home.name(), node.name()))?,
-            CutWithoutAgent => cluster.net.isolate(home.name())?,
+            Cut | CutWithoutAgent | Cancel => rest.iter().try_for_each(|node| cluster.net.cut(home.name(), node.name()))?,
+            Unplugged => cluster.net.isolate(home.name())?,
             FullDisk => ensure!(fs::write(&filler, vec![1; 64 << 20]).is_err()),
         }
         if fault == Cancel {
@@ -168,7 +171,7 @@ fn fail(cluster: &Cluster, members: &[&Node], log: &Log, round: usize) -> Result
     cluster.net.heal()?;
     match fault {
         Kill => home.start_postgres().and_then(|()| home.start_agent())?,
-        CutWithoutAgent => home.start_agent()?,
+        CutWithoutAgent | Unplugged => home.start_agent()?,
         FullDisk => fs::remove_file(&filler)?,
         Cut | Cancel => {}
     }

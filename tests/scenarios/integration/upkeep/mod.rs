@@ -8,6 +8,7 @@ pub mod interrupted;
 mod locks;
 mod no_ops;
 mod own_objects;
+mod privileges;
 mod replicas;
 mod status;
 mod wraparound;

@@ -34,6 +34,9 @@ pub fn install() {
 /// `nextval(sequence)`
 pub unsafe extern "C-unwind" fn nextval(call: Call) -> Datum {
     let sequence = Oid::from(call.value(0).value() as u32);
+    if !identities::is_own_call(call) {
+        crate::mesh::privileges::require_grant(sequence, Oid::INVALID, pg_sys::ACL_UPDATE);
+    }
     loop {
         let moves = moves_of(sequence).ended.load(SeqCst);
         // SAFETY: this frame owns nothing, so an error may jump over it.

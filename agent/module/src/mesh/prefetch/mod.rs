@@ -51,8 +51,7 @@ impl Default for Pool {
 // SAFETY: it refers only to shared memory.
 unsafe impl PGRXSharedMemory for Pool {}
 
-// SAFETY: nothing else in the server has this name.
-static POOL: PgLwLock<Pool> = unsafe { PgLwLock::new(c"pgaa prefetch") };
+static POOL: PgLwLock<Pool> = pg::shared_memory::locked(c"pgaa prefetch");
 
 pub fn install() {
     pg_shmem_init!(POOL = Pool::default());

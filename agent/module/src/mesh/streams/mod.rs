@@ -168,8 +168,7 @@ pub struct Streams {
 // SAFETY: it contains no pointer.
 unsafe impl PGRXSharedMemory for Streams {}
 
-// SAFETY: nothing else in the server has this name.
-static STREAMS: PgLwLock<Streams> = unsafe { PgLwLock::new(c"pgaa streams") };
+static STREAMS: PgLwLock<Streams> = pg::shared_memory::locked(c"pgaa streams");
 
 pub fn install() {
     pg_shmem_init!(STREAMS = Streams::default());

@@ -78,8 +78,7 @@ impl Shared {
 // SAFETY: plain data without pointers.
 unsafe impl PGRXSharedMemory for Shared {}
 
-// SAFETY: nothing else in the server has this name.
-static SHARED: PgLwLock<Shared> = unsafe { PgLwLock::new(c"pgaa home lease") };
+static SHARED: PgLwLock<Shared> = pg::shared_memory::locked(c"pgaa home lease");
 
 pub fn install() {
     pg_shmem_init!(

@@ -32,8 +32,7 @@ const BYTES_MAX: usize = 32 << 20;
 // SAFETY: plain data without pointers.
 unsafe impl PGRXSharedMemory for Tickets {}
 
-// SAFETY: nothing else in the server has this name.
-static TICKETS: PgLwLock<Tickets> = unsafe { PgLwLock::new(c"pgaa commit tickets") };
+static TICKETS: PgLwLock<Tickets> = pg::shared_memory::locked(c"pgaa commit tickets");
 
 /// What the log held when a subtransaction first added to it.
 #[derive(Clone, Copy)]

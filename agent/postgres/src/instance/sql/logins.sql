@@ -1,5 +1,5 @@
--- The ordinary roles that log in with a password, each with its hash. Reads only.
+-- The ordinary roles that log in with a password that has not expired, each with its hash. Reads only.
 SELECT r.rolname::pg_catalog.text AS name, r.rolpassword AS hash
   FROM pg_catalog.pg_authid AS r
- WHERE r.rolcanlogin AND NOT r.rolsuper AND r.rolpassword IS NOT NULL
+ WHERE r.rolcanlogin AND NOT r.rolsuper AND r.rolpassword IS NOT NULL AND (r.rolvaliduntil < pg_catalog.now()) IS NOT TRUE
  ORDER BY r.rolname

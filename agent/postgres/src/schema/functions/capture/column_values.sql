@@ -36,7 +36,10 @@ BEGIN
     IF facts ? 'calls' THEN
         differs := differs OR EXISTS (SELECT FROM pg_catalog.pg_proc AS f
                                        WHERE f.proname = ANY (pgaa.fact_values(facts, 'calls')::name[])
-                                         AND (f.provolatile = 'v' OR pgaa.volatility_of(f.proargdefaults::pg_catalog.text) <> 'i'));
+                                         AND (f.provolatile = 'v' OR pgaa.volatility_of(f.proargdefaults::pg_catalog.text) <> 'i'
+                                              -- The other built-in stable functions read only settings that the statement carries.
+                                              OR f.provolatile = 's' AND (f.pronamespace <> 'pg_catalog'::pg_catalog.regnamespace OR f.pronargs = 0
+                                                  OR f.proname ~ '^(age$|current_s|has_|pg_|to_reg|txid_)|_description$|_to_xml')));
     END IF;
     IF differs IS NOT TRUE AND NOT facts ? 'added' THEN
         RETURN;

@@ -64,7 +64,8 @@ BEGIN
         watermark := pgaa.watermark_of(parent.id);
         INSERT INTO pgaa.term
         SELECT id, home, coalesce(parent.era + (parent.number >= number)::int4, 0), number, pgaa.own_number(), parent.id,
-               int8multirange(int8range(0, watermark)) + coalesce(pg_catalog.range_agg(int8range(u.ticket, u.ticket, '[]')), '{}'), missing
+               pg_catalog.int8multirange(pg_catalog.int8range(0, watermark))
+               + coalesce(pg_catalog.range_agg(pg_catalog.int8range(u.ticket, u.ticket, '[]')), '{}'), missing
           FROM pgaa.undo_log AS u WHERE u.term = parent.id AND u.ticket >= watermark;
         PERFORM pgaa.invalidate_relation('pgaa.term'::regclass);
     END IF;

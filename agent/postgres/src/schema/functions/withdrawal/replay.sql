@@ -83,11 +83,12 @@ $function$;
 
 -- Records the incident of a commit with all its changes. Its client had to expect a rollback unless it got an answer, so only then must a
 -- person decide. It has got none if it waited for more copies than the later elections lacked servers: they would have found a copy.
-CREATE OR REPLACE FUNCTION pgaa.withdraw_commit(logged pgaa.undo_log, name text, fields jsonb, reason text) RETURNS void
+CREATE OR REPLACE FUNCTION pgaa.withdraw_commit(logged pgaa.undo_log, relation_name text, fields jsonb, reason text) RETURNS void
     LANGUAGE plpgsql AS $function$
 DECLARE
     withdrawn int8 := pgaa.late_commit_id(logged.term, logged.ticket);
     own pgaa.term := (SELECT t FROM pgaa.term AS t WHERE t.id = logged.term);
+    name text := relation_name;
 BEGIN
     INSERT INTO pgaa.withdrawn_change (incident, place, author, term, committed_at, relation, old_row, new_row, touched)
     SELECT withdrawn, s.place, own.node, own.number,

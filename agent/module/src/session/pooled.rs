@@ -1,0 +1,154 @@
+//! Refuses state that would outlast a transaction on a connection of the packaged pooler, whose next transaction is another client's: see
+//! `docs/design/balancer.md`.
+
+use super::statement::temporary::is_declared_temporary;
+use crate::mesh::scope::{Identity, Scope};
+use crate::pg::tree::{Node, Tree};
+use crate::pg::{self, Call};
+use pgrx::pg_sys::{self, Datum, NodeTag, OnCommitAction, VariableSetKind, XactEvent};
+use pgrx::{GucContext, GucFlags, GucRegistry, GucSetting, PgSqlErrorCode, ereport, pg_guard};
+use std::cell::Cell;
+use std::ffi::CStr;
+
+static IS_POOLED: GucSetting<bool> = GucSetting::<bool>::new(false);
+
+/// PgBouncer keeps the first five for each client. Drivers set the next one to ask for what is the default anyway. The others end with the
+/// transaction.
+const HARMLESS: [&str; 11] = [
+    "application_name",
+    "client_encoding",
+    "datestyle",
+    "standard_conforming_strings",
+    "timezone",
+    "extra_float_digits",
+    "transaction",
+    "transaction snapshot",
+    "transaction_deferrable",
+    "transaction_isolation",
+    "transaction_read_only",
+];
+
+// Not pgrx's wrappers. The first would raise errors again without their context, and the second runs during a rollback.
+unsafe extern "C-unwind" {
+    fn set_config_by_name(call: Call) -> Datum;
+    fn ResetSequenceCaches();
+}
+
+thread_local! {
+    /// It stays set, because any client can run `RESET ALL`.
+    static WAS_POOLED: Cell<bool> = const { Cell::new(false) };
+}
+
+pub fn install() {
+    let text = c"A pooler sets it on connections whose transactions belong to different clients.";
+    GucRegistry::define_bool_guc(
+        c"pgaa.is_pooled",
+        text,
+        c"",
+        &IS_POOLED,
+        GucContext::Userset,
+        GucFlags::NO_SHOW_ALL,
+    );
+    pg::on_transaction(|event| {
+        if [XactEvent::XACT_EVENT_COMMIT, XactEvent::XACT_EVENT_ABORT].contains(&event)
+            && is_pooled()
+        {
+            // SAFETY: as DISCARD SEQUENCES. Otherwise currval() and lastval() would return another client's value.
+            unsafe { ResetSequenceCaches() };
+        }
+    });
+}
+
+fn is_pooled() -> bool {
+    WAS_POOLED.set(WAS_POOLED.get() || IS_POOLED.get());
+    WAS_POOLED.get()
+}
+
+/// Raises an error on a pooled connection. `instead` names what ends with the transaction.
+pub fn refuse_lasting(what: &str, instead: &str) {
+    // An extension's script has its settings restored.
+    if is_pooled()
+        && Identity::current().scope() == Scope::Application
+        && !pg::is_creating_extension()
+    {
+        ereport!(
+            ERROR,
+            PgSqlErrorCode::ERRCODE_FEATURE_NOT_SUPPORTED,
+            format!("{what} would pass to another client of the pooler"),
+            format!("Port 6432 pools transactions. Connect to port 5432{instead}.")
+        );
+    }
+}
+
+fn check_parameter(name: &CStr) {
+    let name = name.to_string_lossy().to_lowercase();
+    if !HARMLESS.contains(&name.as_str()) {
+        refuse_lasting(
+            &format!("the setting of {name}"),
+            ", or use SET LOCAL in a transaction",
+        );
+    }
+}
+
+/// Call it before a utility statement.
+#[pg_guard]
+pub extern "C-unwind" fn check_statement(statement: Tree) {
+    if !is_pooled() {
+        return;
+    }
+    let on_commit = match statement.node() {
+        Node::Set(set) => {
+            let resets =
+                [VariableSetKind::VAR_SET_DEFAULT, VariableSetKind::VAR_RESET].contains(&set.kind);
+            return set
+                .name()
+                .filter(|_| !set.is_local && !resets)
+                .into_iter()
+                .for_each(check_parameter);
+        }
+        Node::DeclareCursor(cursor)
+            if cursor.options & pg_sys::CURSOR_OPT_HOLD.cast_signed() != 0 =>
+        {
+            return refuse_lasting("a cursor WITH HOLD", "");
+        }
+        Node::CreateTable(create) => create.oncommit,
+        Node::CreateTableAs(create) => match create.target().node() {
+            Node::Into(into) => into.onCommit,
+            _ => return,
+        },
+        _ if statement.tag() == NodeTag::T_ListenStmt => return refuse_lasting("LISTEN", ""),
+        _ if statement.tag() == NodeTag::T_PrepareStmt => return refuse_lasting("PREPARE", ""),
+        _ => OnCommitAction::ONCOMMIT_NOOP,
+    };
+    if on_commit != OnCommitAction::ONCOMMIT_DROP
+        && statement.created().is_some_and(is_declared_temporary)
+    {
+        refuse_lasting("a temporary object", ", or use a table with ON COMMIT DROP");
+    }
+}
+
+/// `set_config(name, value, is_local)`
+pub unsafe extern "C-unwind" fn set_config(call: Call) -> Datum {
+    // SAFETY: passes the call on. This frame owns nothing, so an error may jump over it.
+    unsafe {
+        check_call(call);
+        set_config_by_name(call)
+    }
+}
+
+/// # Safety
+///
+/// The call must be one of that function.
+#[pg_guard]
+unsafe extern "C-unwind" fn check_call(call: Call) {
+    let lasts = is_pooled() && call.get(2).is_none_or(|it| it.value() == 0);
+    // SAFETY: the name is a text.
+    let name = call
+        .get(0)
+        .filter(|_| lasts)
+        .map(|it| unsafe { pg::c_string(it) });
+    // Our event triggers keep notes on the connection in such parameters.
+    name.filter(|it| !(it.to_bytes().starts_with(b"pgaa.") && pg::runs_as_superuser()))
+        .into_iter()
+        .for_each(check_parameter);
+}
