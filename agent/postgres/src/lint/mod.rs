@@ -82,11 +82,6 @@ const ALLOWED: &[(&str, &str, &str)] = &[
         "a trigger's events",
     ),
     (
-        "judge.sql",
-        "names an operator without its schema",
-        "it is that of a foreign key, with its schema",
-    ),
-    (
         "references.sql",
         "names an operator without its schema",
         "it is that of a foreign key, with its schema",
