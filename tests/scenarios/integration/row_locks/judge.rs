@@ -33,13 +33,13 @@ const ROWS: &str = "
     insert into job select generate_series(1, 3000)";
 
 /// The accounts that differ from their entries, the sum of all, the jobs that have not run as often as they are done, the orphans, and
-/// the numbers that were given twice.
+/// the numbers that were given twice, with their guards.
 const ERRORS: &str = "
     select (select count(*) from account a where balance <> (select coalesce(sum(amount), 0) from entry where (branch, account) = (a.branch, a.id))),
            (select sum(balance) from account),
            (select count(*) from job left join (select job, count(*) from run group by 1) r on r.job = id where coalesce(count, 0) <> is_done::int),
            (select count(*) from child c where not exists (select from parent where id = c.parent)),
-           (select count(*) - count(distinct (guard, number)) from ticket)";
+           (select coalesce(string_agg(t::text, ' '), '0') from (select guard, number, array_agg(id) from ticket group by 1, 2 having count(*) > 1) t)";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Event {
