@@ -102,6 +102,7 @@ impl<S: Server> Locks<S> {
     /// Does all that has become possible. Returns the time after which it MUST be called again.
     pub fn advance(&mut self) -> Millis {
         self.advance_links();
+        self.note_floors();
         loop {
             while let Some(message) = self.loopback.pop_front() {
                 self.receive(self.me, message);

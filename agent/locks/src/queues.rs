@@ -42,6 +42,8 @@ pub(crate) struct Queues {
     history: BTreeMap<Table, Positions>,
     /// The same for any table, from each peer's last `Sync`.
     floor: Positions,
+    /// The peers whose first floor isn't visible yet. Nothing tells which locks their commits before it have held.
+    unnoted: BTreeSet<Node>,
 }
 
 impl Queues {
@@ -171,7 +173,9 @@ impl<S: Server> Locks<S> {
 
     /// Ends all entries of a peer at this position. That also replaces earlier ones, which its crash may have taken back.
     pub(crate) fn release_all_grants(&mut self, peer: Node, position: Position) {
-        self.queues.floor.insert(peer, position);
+        if self.queues.floor.insert(peer, position).is_none() {
+            self.queues.unnoted.insert(peer);
+        }
         self.queues.rows.retain(|(node, _), _| *node != peer);
         for (row, queue) in &mut self.queues.by_row {
             for entry in queue.iter_mut().filter(|entry| entry.owner.node == peer) {
@@ -211,12 +215,29 @@ impl<S: Server> Locks<S> {
             .entry(peer)
             .or_default();
         if position > std::mem::replace(known, position.max(*known)) {
-            self.server.note_peer_commit(table, peer);
+            self.server.note_peer_commit(Some(table), peer);
         }
+    }
+
+    /// The same for any table, when a peer's first floor has become visible.
+    pub(crate) fn note_floors(&mut self) {
+        let (floor, server) = (&self.queues.floor, &mut self.server);
+        self.queues.unnoted.retain(|peer| {
+            let is_visible = floor
+                .get(peer)
+                .is_none_or(|it| server.visible(*peer) >= *it);
+            if is_visible {
+                server.note_peer_commit(None, *peer);
+            }
+            !is_visible
+        });
     }
 
     /// The same for the positions that granters have named.
     pub(crate) fn note_commits(&mut self, table: &Table, positions: &Positions) {
+        for peer in &self.queues.unnoted {
+            self.server.note_peer_commit(Some(table), *peer);
+        }
         for (node, position) in positions {
             if *node != self.me
                 && self

@@ -41,8 +41,8 @@ pub trait Server {
     /// Fails such a session's wait, because it is part of a deadlock.
     fn fail_blocked(&mut self, session: Session);
 
-    /// A peer's commit that has held locks of this table is visible, and was not known to be.
-    fn note_peer_commit(&mut self, table: &Table, peer: Node);
+    /// A peer's commit that has held locks of this table is visible, and was not known to be. `None` stands for any table.
+    fn note_peer_commit(&mut self, table: Option<&Table>, peer: Node);
 
     /// The open transactions that have locked rows of this table, or are about to.
     fn users(&mut self, table: &Table) -> Vec<Transaction>;

@@ -152,7 +152,7 @@ impl Server for Model {
         unreachable!("nothing is blocked");
     }
 
-    fn note_peer_commit(&mut self, _table: &Table, _peer: Node) {}
+    fn note_peer_commit(&mut self, _table: Option<&Table>, _peer: Node) {}
 
     fn users(&mut self, table: &Table) -> Vec<Transaction> {
         let users = self.used.iter().filter(|(_, it)| it == table);

@@ -1,8 +1,8 @@
 //! Advisory locks, table locks, migrations and `SERIALIZABLE` hold across nodes.
 
 use super::{
-    Cases, await_presence, ensure_no_conflict, hold, outcome, play_with_locks, requests_of,
-    while_waiting, write_everywhere,
+    Cases, await_presence, block_stream, ensure_no_conflict, hold, outcome, play_with_locks,
+    requests_of, while_waiting, write_everywhere,
 };
 use crate::{RECOVERY_MAX, seconds};
 use anyhow::{Context, Result, ensure};
@@ -320,6 +320,34 @@ fn migrations_meet_no_late_row_and_fail_no_writer() -> Result<()> {
         )?;
         await_admin_answer(cluster, &all, "select count(*) from pgaa.incident", "0")?;
         ensure_no_conflict(cluster)
+    })
+}
+
+#[test]
+fn a_new_lock_worker_allows_no_write_skew() -> Result<()> {
+    play_with_locks(2, "", |cluster| {
+        let all @ [a, b] = cluster.each()?;
+        cluster.change_schema(SCHEMA)?;
+        write_everywhere(cluster, a, "insert into t values (1, 1), (2, 1)")?;
+        let leave = |id: i32| {
+            format!(
+                "begin isolation level serializable; update t set v = 0 where id = {id} and (select sum(v) from t) > 1"
+            )
+        };
+        let [one, other] = [Session::open(a)?, Session::open(b)?];
+        other.query(&leave(2))?;
+        // The worker ends before the other node's commit is visible to it.
+        let blocker = block_stream(b, "event_1")?;
+        one.query(&format!(
+            "{}; insert into event values (1, 1); commit",
+            leave(1)
+        ))?;
+        b.sql("select pg_terminate_backend(pid, 20000) from pg_stat_activity where backend_type = 'pgaa lock worker'")?;
+        blocker.query("commit")?;
+        await_presence(cluster)?;
+        ensure!(outcome(other.text("commit"))? == "40001");
+        other.query(&format!("{}; commit", leave(2)))?;
+        await_answer(cluster, &all, "select v from t order by id", "0 1")
     })
 }
 

@@ -228,11 +228,11 @@ impl Server for LocalServer {
         self.table_locks.fail(session);
     }
 
-    fn note_peer_commit(&mut self, table: &Table, peer: Node) {
+    fn note_peer_commit(&mut self, table: Option<&Table>, peer: Node) {
         if let Some(origin) = self
             .origins
             .get(&peer)
-            .filter(|_| Kind::of(table) == Kind::Serializable)
+            .filter(|_| table.is_none_or(|it| Kind::of(it) == Kind::Serializable))
         {
             shared()
                 .serialized_xids
