@@ -239,6 +239,23 @@ fn stay_connected(
         .try_for_each(fs::remove_file)?)
 }
 
+/// A full pool opens no connection. If the server fails during a login, PgBouncer disconnects clients until the next one succeeds.
+fn fill_pool(cluster: &Cluster, home: &Node, host: &Node) -> Result<()> {
+    let script = host.file("slow.sql");
+    server_file(&script, "select pg_sleep(1)", 0o644)?;
+    let pool = "select count(*) from pg_stat_activity where usename = 'pooled' and state is not null and query <> ''";
+    let filled = |_: &Cluster| {
+        let mut pgbench = as_server_in(host.namespace(), "pgbench");
+        pgbench.args(["-nc20", "-t1", "-f"]).arg(&script);
+        run(pgbench.arg(url((host, 6432), LOGIN)))?;
+        ensure!(home.sql(pool)? == "20");
+        Ok(())
+    };
+    cluster
+        .eventually(RECOVERY_MAX, "the pool is full", filled)
+        .map(drop)
+}
+
 #[test]
 fn idle_clients_survive_a_crash_and_a_failover() -> Result<()> {
     behind_the_balancer(4, Pooler::Recent, |cluster, nodes, writers| {
@@ -255,6 +272,7 @@ fn idle_clients_survive_a_crash_and_a_failover() -> Result<()> {
                 .map(drop)
         };
         let crashing = home(members)?;
+        fill_pool(cluster, crashing, host)?;
         stay_connected(cluster, host, || {
             end_sessions(crashing, &|pid| Ok(kill(pid, Signal::SIGKILL)?))
         })?;
@@ -263,6 +281,7 @@ fn idle_clients_survive_a_crash_and_a_failover() -> Result<()> {
             home(members).map(drop)
         })?;
         let lost = home(members)?;
+        fill_pool(cluster, lost, host)?;
         stay_connected(cluster, host, || {
             end_sessions(lost, &|_| lost.kill9_postmaster())
         })?;
