@@ -47,8 +47,9 @@ services:
     image: localhost/pgaa
     pull_policy: never
     restart: unless-stopped
-    entrypoint: [haproxy]
-    command: [-W, -f, /etc/haproxy/haproxy.cfg]
+    command: [haproxy, -W, -f, /etc/haproxy/haproxy.cfg]
+    # The nodes see only its address, so it applies their PGAA_POSTGRES__CLIENTS.
+    environment: {<<: *environment, POSTGRES_PASSWORD: ""}
     volumes: ["./packaging/oci/haproxy.cfg:/etc/haproxy/haproxy.cfg:ro,z"]
     ports: ["127.0.0.1:${POSTGRES_PORT:-5432}:5432"]
     healthcheck:

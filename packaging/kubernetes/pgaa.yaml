@@ -76,6 +76,14 @@ data:
     # All applications write to one node, the home. Two nodes never change one row at once.
     listen postgres
         bind *:5432
+        # The nodes see only the proxy's address.
+        acl client src 127.0.0.0/8
+        acl client src 10.0.0.0/8
+        acl client src 172.16.0.0/12
+        acl client src 192.168.0.0/16
+        acl client src 100.64.0.0/10
+        acl client src fc00::/7
+        tcp-request connection reject if !client
         # After a start or reload every node counts as up until its first check. Connections wait for that: the checks of
         # without-home come later, and normally all fail. Otherwise the first connections wait for a second.
         tcp-request inspect-delay 1s
@@ -114,6 +122,14 @@ data:
     # others gets none of them.
     listen postgres-any
         bind *:5433
+        # The nodes see only the proxy's address.
+        acl client src 127.0.0.0/8
+        acl client src 10.0.0.0/8
+        acl client src 172.16.0.0/12
+        acl client src 192.168.0.0/16
+        acl client src 100.64.0.0/10
+        acl client src fc00::/7
+        tcp-request connection reject if !client
         balance leastconn
         option httpchk GET /readyz?max_lag=2s
         http-check disable-on-404
@@ -255,7 +271,7 @@ spec:
     metadata:
       labels: {"app.kubernetes.io/component":"proxy","app.kubernetes.io/instance":"pgaa","app.kubernetes.io/name":"pgaa-proxy","app.kubernetes.io/version":"0.7.0"}
       annotations:
-        checksum/config: "e82d05cb26cbac3ba8a4c9c0e395acfc1d54ea6cb39019749338ece33e327df0"
+        checksum/config: "27688bc4e418315f1738d99984223c3207f9cd9c66f207cb43a12640ea31740c"
     spec:
       automountServiceAccountToken: false
       # Kubernetes would set variables that begin with PGAA_, as the agent's settings do.

@@ -15,6 +15,11 @@ case "${1:-} ${2:-}" in
     'postgres -D'* | 'postgres --version' | 'postgres -V' | 'postgres --help' | 'postgres --describe-config') exec "$@" ;;
 esac
 case ${1:-} in
+    haproxy)
+        # HAProxy splits a variable only at spaces.
+        [[ ! -v PGAA_POSTGRES__CLIENTS ]] || export CLIENTS=${PGAA_POSTGRES__CLIENTS//,/ }
+        exec "$@"
+        ;;
     postgres) exec pgaa-agent container -- "${@:2}" ;;
     '' | -h | --help | -V | --version | -v* | --verbose | --socket* | --config | --config=* | --config-dir*) ;;
     -*) exec pgaa-agent container -- "$@" ;;

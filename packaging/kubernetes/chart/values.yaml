@@ -26,7 +26,7 @@ token: ""
 createSecrets: true
 
 # The networks from which applications may connect, with TLS. Behind the proxy they have a pod's address, so include the pods' network.
-# A service of the type LoadBalancer admits only these too.
+# The proxy and a service of the type LoadBalancer admit only these too. If a service hides its clients behind the machines' addresses, include those.
 clients: [10.0.0.0/8, 172.16.0.0/12, 192.168.0.0/16, 100.64.0.0/10, "fc00::/7"]
 
 # The agent's sections [backup] and [restore].

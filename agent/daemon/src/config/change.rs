@@ -37,6 +37,7 @@ pub(super) async fn apply_change(
             "the mesh's settings can't have more than {} KiB",
             BYTES_MAX / 1024
         );
+        check_clients(&loaded.settings, &roster.config, &next)?;
         let mut difference = describe_difference(&roster.config, &next, &loaded.files).join("\n");
         if difference.is_empty() && is_newest(node, &roster).await {
             return Ok(ActOutcome::done(
@@ -68,6 +69,21 @@ pub(super) async fn apply_change(
         }
     }
     bail!("other changes of the settings are being decided; try again in a moment")
+}
+
+/// The proxies of Compose and of the chart don't follow the mesh, so they would go on admitting the former networks.
+fn check_clients(
+    settings: &Settings,
+    current: &MeshConfig,
+    next: &MeshConfig,
+) -> anyhow::Result<()> {
+    let [current, next] = [current, next].map(|it| it.values.get("postgres.clients"));
+    ensure!(
+        next.is_none() || next == current || !settings.paths.is_container(),
+        "nothing was changed, because the proxy in front of containers would not follow postgres.clients: set \
+         PGAA_POSTGRES__CLIENTS, or the chart's value `clients`"
+    );
+    Ok(())
 }
 
 /// Does a majority confirm that this node has missed no change?

@@ -223,6 +223,8 @@ mod tests {
 global
     log stdout format raw local0 notice
     maxconn 1000
+    # The image's entry point sets it from PGAA_POSTGRES__CLIENTS. This is the nodes' default.
+    presetenv CLIENTS \"10.0.0.0/8 172.16.0.0/12 192.168.0.0/16 100.64.0.0/10 fc00::/7\"
 
 # A container can get another address at each start.
 resolvers containers
@@ -258,6 +260,10 @@ resolvers containers
         let example = three_nodes(|it| format!("10.0.0.1{it}")).render(BalancerFile::Haproxy);
         let compose = three_nodes(|it| format!("db{it}")).proxies(
             " resolvers containers resolve-prefer ipv4 resolve-opts allow-dup-ip init-addr none",
+        );
+        let compose = admit_only(
+            &compose,
+            "    acl client src 127.0.0.0/8 \"${CLIENTS[*]}\"\n",
         );
         for (file, text) in [
             ("usr/share/doc/pgaa-agent/examples/haproxy.cfg", example),

@@ -112,6 +112,13 @@ global
 {{- end }}
 {{- else if $line }}
 {{ $line }}
+{{- if contains " bind " $line }}
+    # The nodes see only the proxy's address.
+{{- range dig "postgres" "clients" $.Values.clients $.Values.settings | concat (list "127.0.0.0/8") }}
+    acl client src {{ . }}
+{{- end }}
+    tcp-request connection reject if !client
+{{- end }}
 {{- end }}
 {{- end }}
 frontend metrics

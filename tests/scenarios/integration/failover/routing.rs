@@ -2,8 +2,12 @@
 
 use super::{home, moved, others, while_all_write};
 use crate::home::await_home;
-use crate::seconds;
+use crate::{ASSEMBLY_MAX, seconds};
 use anyhow::{Context, Result, ensure};
+use pgaa_harness::command::{as_server_in, clean, run};
+use pgaa_harness::node::Node;
+use pgaa_harness::process::Daemon;
+use pgaa_harness::scenario::play_unstarted;
 use pgaa_harness::session::Session;
 use std::thread::sleep;
 
@@ -91,5 +95,53 @@ fn the_home_stays_routed_while_its_agent_is_slow_to_apply_new_settings() -> Resu
             writers.progress(since, 50)
         })?;
         session.query("insert into routed values (2)").map(drop)
+    })
+}
+
+#[test]
+fn the_proxy_of_compose_admits_only_the_nodes_clients() -> Result<()> {
+    const IMAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../packaging/oci");
+    play_unstarted(4, |cluster| {
+        let [server, host, insider, outsider] = cluster.each()?;
+        server.configure_agent(&cluster.config(1))?;
+        server.amend_agent("[network]\nprobes = \"0.0.0.0:7434\"\n")?;
+        cluster.boot(&[server])?;
+        cluster.eventually(ASSEMBLY_MAX, "it is ready", |it| {
+            it.assembled_among(&[server])
+        })?;
+        let text = std::fs::read_to_string(format!("{IMAGE}/haproxy.cfg"))?;
+        let address = format!("{}:5432", server.address());
+        let hosts = ["db1:5432", "db2:5432", "db3:5432"];
+        let file = host.file("haproxy.cfg");
+        std::fs::write(
+            &file,
+            hosts
+                .iter()
+                .fold(text, |text, it| text.replace(it, &address)),
+        )?;
+        let answers = |client: &Node, port| {
+            let mut command = as_server_in(client.namespace(), "pg_isready");
+            run(command.args(["-t30", "-h", &host.address().to_string(), "-p", port])).map(drop)
+        };
+        let listed = format!("192.0.2.0/24, {}/32", insider.address());
+        for clients in [None, Some(listed)] {
+            let mut command = clean("ip");
+            command.args(["netns", "exec", host.namespace(), "setsid"]);
+            command.arg(format!("{IMAGE}/docker-entrypoint.sh"));
+            command.args(["haproxy", "-db", "-f"]).arg(&file);
+            command.envs(clients.iter().map(|it| ("PGAA_POSTGRES__CLIENTS", it)));
+            let proxy = Daemon::spawn("haproxy", &mut command, &host.file("haproxy.log"))?;
+            for port in ["5432", "5433"] {
+                cluster.eventually(seconds(60), "a client is admitted", |_| {
+                    answers(insider, port)
+                })?;
+                ensure!(
+                    answers(outsider, port).is_ok() == clients.is_none(),
+                    "{clients:?}, {port}"
+                );
+            }
+            proxy.kill9()?;
+        }
+        Ok(())
     })
 }
