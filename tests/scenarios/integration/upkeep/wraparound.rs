@@ -5,7 +5,9 @@ use crate::judge::wrap_around;
 use crate::{ASSEMBLY_MAX, RECOVERY_MAX};
 use anyhow::{Result, ensure};
 use pgaa_harness::answers::await_answer;
+use pgaa_harness::cluster::Cluster;
 use pgaa_harness::command::{as_server, run};
+use pgaa_harness::row_locks::with_row_locks;
 use pgaa_harness::scenario::{play, play_unstarted};
 use pgaa_harness::server::SERVER_BIN;
 
@@ -69,24 +71,56 @@ fn an_older_delete_does_not_remove_a_row_that_vacuum_has_frozen() -> Result<()> 
     })
 }
 
-/// B has the update, so no slot on A retains its commit time.
 #[test]
 fn an_older_delete_does_not_win_after_all_databases_were_frozen() -> Result<()> {
     play(2, |cluster| {
-        let all @ [a, b] = cluster.each()?;
-        cluster.await_assembly(ASSEMBLY_MAX)?;
-        cluster.change_schema("create table note (id int primary key, body text); insert into note values (1, 'first'), (2, 'first')")?;
-        a.sql_in(
-            "postgres",
-            "alter database template0 allow_connections true",
-        )?;
-        a.stop_agent()?;
-        a.sql("select pglogical.alter_subscription_disable(sub_name, true) from pglogical.subscription")?;
-        b.application_sql("delete from note")?;
-        let writer =
-            a.application_sql("update note set body = 'later' where id = 1 returning xmin")?;
-        // Without its slots' help, which ends when their readers have passed the update.
-        cluster.eventually(RECOVERY_MAX, "the slots have passed it", |_| {
+        let all @ [a, _] = cluster.each()?;
+        freeze_before_an_older_delete_arrives(cluster, "select")?;
+        a.start_agent()?;
+        await_answer(cluster, &all, "table note", "1|later")
+    })
+}
+
+#[test]
+fn a_delete_of_a_row_whose_commit_time_is_gone_is_an_incident() -> Result<()> {
+    // As after so many transactions that vacuum can't wait any longer.
+    const UNPROTECTED: &str = "create or replace function pgaa.is_member_behind() returns boolean language sql return false";
+    with_row_locks(|| {
+        play(2, |cluster| {
+            let [a, _] = cluster.each()?;
+            freeze_before_an_older_delete_arrives(cluster, UNPROTECTED)?;
+            a.start_agent()?;
+            let is_shown = |_: &Cluster| {
+                let id = a.sql("select id from pgaa.incident where kind = 'conflict'")?;
+                let shown = a.order(&["conflict", "show", &id])?;
+                ensure!(shown.contains("later"), "{shown}");
+                Ok(())
+            };
+            cluster
+                .eventually(RECOVERY_MAX, "an incident has the row", is_shown)
+                .map(drop)
+        })
+    })
+}
+
+/// B deletes a row, and A updates it. B gets the update, so no slot on A retains its commit time. A's agent stays stopped.
+fn freeze_before_an_older_delete_arrives(cluster: &Cluster, preparation: &str) -> Result<()> {
+    let [a, b] = cluster.each()?;
+    cluster.await_assembly(ASSEMBLY_MAX)?;
+    cluster.change_schema("create table note (id int primary key, body text); insert into note values (1, 'first'), (2, 'first')")?;
+    a.sql_in(
+        "postgres",
+        "alter database template0 allow_connections true",
+    )?;
+    a.stop_agent()?;
+    a.sql_here(preparation)?;
+    a.sql(
+        "select pglogical.alter_subscription_disable(sub_name, true) from pglogical.subscription",
+    )?;
+    b.application_sql("delete from note")?;
+    let writer = a.application_sql("update note set body = 'later' where id = 1 returning xmin")?;
+    // Without its slots' help, which ends when their readers have passed the update.
+    cluster.eventually(RECOVERY_MAX, "the slots have passed it", |_| {
             a.sql("select pg_current_xact_id(); checkpoint")?;
             a.sql("select pg_replication_slot_advance(slot_name, pg_current_wal_lsn()) from pg_replication_slots where not active")?;
             let passed = format!("select bool_and(age(catalog_xmin) < age('{writer}'::xid)) from pg_replication_slots");
@@ -94,14 +128,12 @@ fn an_older_delete_does_not_win_after_all_databases_were_frozen() -> Result<()> 
             ensure!(a.sql("select max(sent_at) < now() - interval '3 s' from pgaa.heartbeat")? == "t");
             Ok(())
         })?;
-        for command in ["vacuum freeze", "vacuum (full, freeze)"] {
-            for database in ["template0", "template1", "postgres", "shop"] {
-                a.sql_in(database, command)?;
-            }
+    for command in ["vacuum freeze", "vacuum (full, freeze)"] {
+        for database in ["template0", "template1", "postgres", "shop"] {
+            a.sql_in(database, command)?;
         }
-        a.start_agent()?;
-        await_answer(cluster, &all, "table note", "1|later")
-    })
+    }
+    Ok(())
 }
 
 #[test]

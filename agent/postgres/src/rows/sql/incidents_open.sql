@@ -7,7 +7,8 @@ SELECT pg_catalog.json_build_object(
            'lost_row', CASE WHEN i.id = $1::int8 AND i.kind <> 'withdrawn' THEN i.lost_row END,
            'lost_rows', ARRAY(SELECT CASE WHEN h.conflict_resolution = 'apply_remote' THEN h.local_tuple ELSE h.remote_tuple END
                                 FROM pgaa.conflict_history AS h
-                               WHERE i.id = $1::int8 AND i.kind = 'conflict' AND h.concurrent
+                               WHERE i.id = $1::int8 AND i.kind = 'conflict'
+                                 AND coalesce(h.concurrent, h.conflict_type = 'delete_update' AND h.local_commit_time IS NULL)
                                  AND ARRAY[h.object_schema, h.object_name]::text[] = pg_catalog.parse_ident(i.relation)
                                  AND h.local_conflict_time > ALL (
                                          SELECT d.decided_at FROM pgaa.incident_decision AS d JOIN pgaa.incident AS o ON o.id = d.id
