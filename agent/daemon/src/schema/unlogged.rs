@@ -10,7 +10,7 @@ const JOB: Job = Job::polling("making unlogged tables logged", Duration::from_se
 pub(super) async fn run(node: &SchemaContext) {
     JOB.repeat(node, || async {
         while let Some(name) = node.postgres.tables.log_older_relation().await? {
-            info!("{name} is logged now, so that it can be replicated");
+            info!("made logged, so that it can be replicated: {name}");
         }
         Ok(())
     })

@@ -47,11 +47,6 @@ const ALLOWED: &[(&str, &str, &str)] = &[
         "a literal OID",
     ),
     (
-        "unlogged.sql",
-        "names chosen without its schema",
-        "a variable",
-    ),
-    (
         "consumers.sql",
         "names before without its schema",
         "the text of a message",

@@ -7,6 +7,7 @@ use crate::{ASSEMBLY_MAX, RECOVERY_MAX, seconds};
 use anyhow::{Result, ensure};
 use pgaa_harness::answers::{await_admin_answer, await_answer};
 use pgaa_harness::cluster::Cluster;
+use pgaa_harness::row_locks::with_row_locks;
 use pgaa_harness::scenario::{play, play_unstarted};
 
 const UNLOGGED: &str = "select count(*) from pg_class where relpersistence = 'u' and relnamespace::regnamespace::text in ('public', 'extra')";
@@ -55,49 +56,71 @@ fn every_form_of_unlogged_is_replicated() -> Result<()> {
     })
 }
 
+/// If both nodes send their rows at once, that is an ordinary conflict, which is an incident only with row locks.
 #[test]
 fn older_unlogged_tables_get_the_rows_of_all_nodes() -> Result<()> {
-    play(2, |cluster| {
-        let all @ [a, b] = cluster.each()?;
-        cluster.await_assembly(ASSEMBLY_MAX)?;
-        create_on_each(
+    with_row_locks(|| play(2, share_older_tables))
+}
+
+fn share_older_tables(cluster: &Cluster) -> Result<()> {
+    let all @ [a, b] = cluster.each()?;
+    cluster.await_assembly(ASSEMBLY_MAX)?;
+    create_on_each(
             cluster,
             "create unlogged table item (cart int); create unlogged table cart (id int primary key, owner text);
-             alter table item add foreign key (cart) references cart",
+             alter table item add foreign key (cart) references cart;
+             create unlogged table team (id int primary key, captain int); create unlogged table fan (team int references team);
+             create unlogged table player (id int primary key, team int references team);
+             alter table team add foreign key (captain) references player",
         )?;
-        a.application_sql(
-            "insert into cart values (1, 'a'), (3, 'a'); insert into item values (1)",
-        )?;
-        b.application_sql(
-            "insert into cart values (2, 'b'), (3, 'b'); insert into item values (2), (2)",
-        )?;
-        // As the upgrade leaves it.
-        for node in all {
-            node.sql("update pgaa.local set keeps_unlogged = false")?;
+    for (node, id) in [(a, 1), (b, 2)] {
+        node.application_sql(&format!(
+                "with t as (insert into team values ({id}, {id})) insert into player values ({id}, {id}); insert into fan values ({id})"
+            ))?;
+    }
+    a.application_sql(
+        "insert into cart values (1, 'a'), (3, 'cart of a'); insert into item values (1)",
+    )?;
+    b.application_sql(
+        "insert into cart values (2, 'b'), (3, 'cart of b'); insert into item values (2), (2)",
+    )?;
+    // As the upgrade leaves it.
+    for node in all {
+        node.sql("update pgaa.local set keeps_unlogged = false")?;
+    }
+    await_rows(
+        cluster,
+        &all,
+        &[
+            ("item", "(1) (2) (2)"),
+            ("(select id from cart)", "(1) (2) (3)"),
+            ("team", "(1,1) (2,2)"),
+            ("player", "(1,1) (2,2)"),
+            ("fan", "(1) (2)"),
+        ],
+    )?;
+    a.refuses("insert into team values (3, 1), (4, 3)", "table \"player\"")?;
+    b.refuses("insert into player values (3, 1), (4, 3)", "table \"team\"")?;
+    await_answer(cluster, &all, UNLOGGED, "0")?;
+    cluster.eventually(RECOVERY_MAX, "the row that has lost is an incident", |_| {
+        let kept = a.sql("select owner from public.cart where id = 3")?;
+        ensure!(kept == b.sql("select owner from public.cart where id = 3")?);
+        let lost = if kept == "cart of a" { "b" } else { "a" };
+        let mut incidents =
+            a.sql("select string_agg(lost_row::jsonb::text, ' ') from pgaa.incident")?;
+        for id in a
+            .sql("select id from pgaa.incident where kind = 'conflict'")?
+            .lines()
+        {
+            incidents += &a.order(&["conflict", "show", id])?;
         }
-        await_rows(
-            cluster,
-            &all,
-            &[
-                ("item", "(1) (2) (2)"),
-                ("(select id from cart)", "(1) (2) (3)"),
-            ],
-        )?;
-        await_answer(cluster, &all, UNLOGGED, "0")?;
-        cluster.eventually(RECOVERY_MAX, "the row that has lost is an incident", |_| {
-            let kept = a.sql("select owner from public.cart where id = 3")?;
-            ensure!(kept == b.sql("select owner from public.cart where id = 3")?);
-            let lost = if kept == "a" { "b" } else { "a" };
-            let incidents =
-                a.sql("select string_agg(to_jsonb(i)::text, ' ') from pgaa.incident as i")?;
-            ensure!(
-                incidents.contains(&format!("\"owner\": \"{lost}\"")),
-                "{incidents}"
-            );
-            Ok(())
-        })?;
+        ensure!(
+            incidents.contains(&format!("cart of {lost}")),
+            "{incidents}"
+        );
         Ok(())
-    })
+    })?;
+    Ok(())
 }
 
 #[test]

@@ -19,13 +19,40 @@ SELECT c.*
  WHERE c.relpersistence = 'u' AND n.nspname NOT IN ('pgaa', 'pglogical') AND NOT pgaa.is_kept_by_extension(c.oid)
 $function$;
 
--- Makes one relation logged that is older than the mesh or its upgrade, on this node. Returns its name, or NULL if none is due.
+-- Makes a relation logged. The caller's transaction must do the same for the unlogged tables that it refers to.
+CREATE OR REPLACE FUNCTION pgaa.log_relation(relation oid) RETURNS void
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+    has_received boolean;
+    keys oid[];
+    parents oid[];
+BEGIN
+    IF (SELECT c.relkind FROM pg_catalog.pg_class AS c WHERE c.oid = relation) = 'S' THEN
+        EXECUTE pg_catalog.format('ALTER SEQUENCE %s SET LOGGED', relation::regclass);
+        RETURN;
+    END IF;
+    EXECUTE pg_catalog.format('LOCK TABLE ONLY %s', relation::regclass);
+    EXECUTE pg_catalog.format('SELECT true FROM ONLY %s AS t WHERE (pg_catalog.pg_xact_commit_timestamp_origin(t.xmin)).roident <> 0 LIMIT 1',
+                              relation::regclass) INTO has_received;
+    -- The rewrite makes other nodes' rows look like this node's. So none are sent, and the table is compared instead.
+    PERFORM pgaa.mark_unverified(relation, 'unsent') WHERE has_received;
+    -- SET LOGGED allows a reference to the table itself, and checks no rows. Creating the keys again would, and would lose their comments.
+    SELECT pg_catalog.array_agg(k.oid), pg_catalog.array_agg(k.confrelid) INTO keys, parents
+      FROM pg_catalog.pg_constraint AS k JOIN pg_catalog.pg_class AS p ON p.oid = k.confrelid
+     WHERE k.conrelid = relation AND p.relpersistence = 'u';
+    UPDATE pg_catalog.pg_constraint AS k SET confrelid = relation WHERE k.oid = ANY (keys);
+    EXECUTE pg_catalog.format('ALTER TABLE %s SET LOGGED', relation::regclass);
+    UPDATE pg_catalog.pg_constraint AS k SET confrelid = parents[pg_catalog.array_position(keys, k.oid)] WHERE k.oid = ANY (keys);
+END
+$function$;
+
+-- Makes one relation logged that is older than the mesh or its upgrade, or the tables of one cycle of foreign keys, on this node.
+-- Returns their names, or NULL if none is due.
 -- Once all nodes have a table logged, each agent adds it to replication, and sends its own rows.
 CREATE OR REPLACE FUNCTION pgaa.log_older_relation() RETURNS text
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '200ms' SET session_replication_role = replica AS $function$
 DECLARE
-    chosen pg_catalog.pg_class;
-    has_received boolean;
+    chosen oid[];
 BEGIN
     IF (SELECT l.keeps_unlogged FROM pgaa.local AS l) OR NOT pgaa.do_all_run_module(9)
        OR EXISTS (SELECT FROM pgaa.joining AS j WHERE j.until > pg_catalog.clock_timestamp()) THEN
@@ -33,24 +60,29 @@ BEGIN
     END IF;
     -- A partitioned table has no storage, and SET LOGGED leaves it as it is.
     UPDATE pg_catalog.pg_class AS c SET relpersistence = 'p' FROM pgaa.unlogged_relations() AS u WHERE u.oid = c.oid AND u.relkind IN ('p', 'I');
-    -- A logged table can't refer to an unlogged one. Its sequences change with it.
-    SELECT u.* INTO chosen FROM pgaa.unlogged_relations() AS u
-     WHERE u.relkind IN ('r', 'S') AND NOT EXISTS (
-               SELECT FROM pg_catalog.pg_constraint AS k JOIN pg_catalog.pg_class AS p ON p.oid = k.confrelid
-                WHERE k.conrelid = u.oid AND p.oid <> u.oid AND p.relpersistence = 'u')
-     ORDER BY u.relkind = 'S', u.relpages
+    -- A logged table can't refer to an unlogged one. So take the table that reaches the fewest others: none, or its cycle.
+    WITH RECURSIVE due AS MATERIALIZED (
+        SELECT u.oid, u.relkind, u.relpages FROM pgaa.unlogged_relations() AS u WHERE u.relkind IN ('r', 'S')
+    ), reached (start, relation) AS (
+        SELECT d.oid, d.oid FROM due AS d
+         UNION
+        SELECT r.start, p.oid
+          FROM reached AS r
+          JOIN pg_catalog.pg_constraint AS k ON k.conrelid = r.relation
+          JOIN pg_catalog.pg_class AS p ON p.oid = k.confrelid AND p.relpersistence = 'u'
+    )
+    SELECT pg_catalog.array_agg(r.relation ORDER BY r.relation) INTO chosen
+      FROM reached AS r JOIN due AS s ON s.oid = r.start LEFT JOIN due AS d ON d.oid = r.relation
+     GROUP BY s.oid, s.relkind, s.relpages
+    HAVING pg_catalog.every(d.oid IS NOT NULL)
+     -- A table's sequences change with it.
+     ORDER BY s.relkind = 'S', pg_catalog.count(*), s.relpages
      LIMIT 1;
     IF NOT FOUND THEN
         UPDATE pgaa.local SET keeps_unlogged = true;
         RETURN NULL;
-    ELSIF chosen.relkind = 'r' THEN
-        EXECUTE pg_catalog.format('LOCK TABLE ONLY %s', chosen.oid::regclass);
-        EXECUTE pg_catalog.format('SELECT true FROM ONLY %s AS t WHERE (pg_catalog.pg_xact_commit_timestamp_origin(t.xmin)).roident <> 0 LIMIT 1',
-                                  chosen.oid::regclass) INTO has_received;
-        -- The rewrite makes other nodes' rows look like this node's. So none are sent, and the table is compared instead.
-        PERFORM pgaa.mark_unverified(chosen.oid, 'unsent') WHERE has_received;
     END IF;
-    EXECUTE pg_catalog.format('ALTER %s %s SET LOGGED', CASE chosen.relkind WHEN 'r' THEN 'TABLE' ELSE 'SEQUENCE' END, chosen.oid::regclass);
-    RETURN chosen.oid::regclass;
+    PERFORM pgaa.log_relation(c.relation) FROM pg_catalog.unnest(chosen) AS c(relation);
+    RETURN pg_catalog.array_to_string(chosen::regclass[], ', ');
 END
 $function$;
