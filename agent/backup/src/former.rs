@@ -1,6 +1,6 @@
 //! The repositories that the backups have moved away from. Each keeps its configuration file, with its secrets, in `backup/former/`.
 
-use super::{BackupError, PgBackRest};
+use super::{BackupError, PgBackRest, RESTORE_CONFIG};
 use pgaa_base::config::Settings;
 use pgaa_base::durable::{self, DurableError};
 use pgaa_core::backup::coverage::Coverage;
@@ -62,6 +62,14 @@ impl PgBackRest {
     /// Makes the last repository a former one, when backups are off.
     pub fn note_ended(settings: &Settings) -> Result<(), DurableError> {
         PgBackRest::of_node(settings).keep_former(&[])
+    }
+
+    /// Deletes the configuration files of the present and the former repositories.
+    pub fn erase_configs(settings: &Settings) -> Result<(), DurableError> {
+        let own = PgBackRest::of_node(settings);
+        let former = PgBackRest::former(settings).into_iter().map(|it| it.config);
+        let mut files = former.chain([own.directory.join(RESTORE_CONFIG), own.config]);
+        files.try_for_each(|it| durable::remove(&it))
     }
 
     /// The former repositories.

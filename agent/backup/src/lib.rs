@@ -62,6 +62,9 @@ pub struct PgBackRest {
 pub type OnProgress<'a> = &'a mut (dyn FnMut(run::CopyProgress) + Send);
 pub use run::CopyProgress;
 
+/// The configuration file for restores, beside the one that the server archives with.
+const RESTORE_CONFIG: &str = "restore.conf";
+
 impl PgBackRest {
     /// The one that the settings name; `None` when backups are off. Nothing is written or run.
     #[must_use]
@@ -100,7 +103,7 @@ impl PgBackRest {
         if !conf::has_all_secrets(&self.settings, &self.config) {
             return Ok(self);
         }
-        let config = self.directory.join("restore.conf");
+        let config = self.directory.join(RESTORE_CONFIG);
         conf::write_if_changed(&self.settings, None, &self.directory, &config)?;
         Ok(self.with_config(config))
     }

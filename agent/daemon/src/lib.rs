@@ -336,6 +336,10 @@ fn spawn_workers(tasks: &mut Tasks, node: &DaemonContext) {
                 join::replacement::remove_surplus(it, Arc::clone(&node.for_failover))
             }),
         ),
+        (
+            "erasure",
+            task_with(&node.for_cluster, cluster::erasure::run),
+        ),
         ("vouch", task_with(&node.for_cluster, clones::prove_unique)),
         ("address", task_with(&node.agent, watch_address)),
     ] {
@@ -414,10 +418,11 @@ fn spawn_member_tasks(tasks: &mut Tasks, node: &DaemonContext) {
 
 /// A witness runs only the tasks that need no server.
 fn runs_here(node: &DaemonContext, task: &str) -> bool {
-    const OF_A_WITNESS: [&str; 16] = [
+    const OF_A_WITNESS: [&str; 17] = [
         "address",
         "answers",
         "clocks",
+        "erasure",
         "exchange",
         "founding",
         "gossip",

@@ -180,8 +180,8 @@ locals {
     "seeds = ${jsonencode(var.seeds)}\n",
     # The witness joins with the same token when the others have formed the cluster. With "auto", machines do for ten years.
     try(var.restore.target_time, "") == "auto" ? "late_joins_h = 87600\n" : var.witness_site == null ? "" : "late_joins_h = 1\n",
-    # That lasting token only fills vacancies, so the witness needs one.
-    try(var.restore.target_time, "") == "auto" && var.witness_site != null ? "wanted_nodes = ${var.bootstrap_expect + 1}\n" : "",
+    # That token only fills vacancies, so the witness needs one.
+    var.witness_site != null ? "wanted_nodes = ${var.bootstrap_expect + 1}\n" : "",
     "\n[postgres]\n",
     "database = ${jsonencode(coalesce(var.database, var.name))}\n",
     var.owner == null ? "" : "owner = ${jsonencode(var.owner)}\n",

@@ -242,7 +242,11 @@ fn each_removal_ends_the_nodes_keys_and_keeps_the_root_and_the_token() -> Result
         await_new_keys(cluster, dead, &old, &[a, b, away])?;
         dead.start_agent()?;
         cluster.eventually(RECOVERY_MAX, "it learns of its removal", |_| {
-            dead.tells("cluster_split", "was removed")
+            // It has left if a member has called it, and otherwise the members refuse its calls.
+            dead.tells("not_ready", "has left")
+                .or_else(|_| dead.tells("cluster_split", "was removed"))?;
+            ensure!(Authority::load(&dead.file("state"))?.is_none());
+            Ok(())
         })?;
         ensure!(!share_a_key(dead, a)? && root()? == first_root);
         ensure!(!away.order(&["token", "list"])?.contains("revoked"));

@@ -1,7 +1,8 @@
 //! The user-data's token admits a machine only while the mesh lacks a node.
 
-use crate::{ASSEMBLY_MAX, RECOVERY_MAX};
+use crate::{ASSEMBLY_MAX, RECOVERY_MAX, seconds};
 use anyhow::{Result, ensure};
+use pgaa_core::cluster::reachability::Reach;
 use pgaa_core::cluster::state::NodeState;
 use pgaa_harness::answers::await_answer;
 use pgaa_harness::cluster::Cluster;
@@ -25,7 +26,7 @@ fn is_ready(node: &Node) -> bool {
 
 fn boot_mesh(cluster: &Cluster, founders: &[&Node]) -> Result<NodeConfig> {
     let config = NodeConfig {
-        late_joins_h: 87_600,
+        late_joins_h: 1,
         ..cluster.config(founders.len())
     };
     for node in cluster.nodes() {
@@ -46,6 +47,18 @@ fn one_of_two_waiting_machines_fills_a_dead_members_place() -> Result<()> {
         let [a, b, dead, d, e] = cluster.each()?;
         boot_mesh(cluster, &[a, b, dead])?;
         cluster.boot(&[d, e])?;
+        await_refusal(cluster, d)?;
+        await_refusal(cluster, e)?;
+
+        dead.stop_agent()?;
+        cluster.eventually(RECOVERY_MAX, "the restarting member is down", |_| {
+            let members = [a.status()?.members, b.status()?.members].concat();
+            let mut views = members.iter().filter(|it| it.name == dead.name());
+            ensure!(views.all(|it| it.reach == Reach::Down));
+            Ok(())
+        })?;
+        // Longer than the interval at which the machines ask.
+        std::thread::sleep(seconds(4));
         await_refusal(cluster, d)?;
         await_refusal(cluster, e)?;
 

@@ -210,6 +210,11 @@ impl Authority {
         )?)
     }
 
+    /// Deletes the CA's key from `state_dir`.
+    pub fn erase(state_dir: &Path) -> Result<(), AuthorityError> {
+        Ok(durable::remove(&state_dir.join(FILE))?)
+    }
+
     /// The CA's certificate.
     #[must_use]
     pub fn ca_der(&self) -> &CertificateDer<'static> {

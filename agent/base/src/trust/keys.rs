@@ -89,6 +89,15 @@ impl KeySet {
         keys_path(state_dir, ca).exists()
     }
 
+    /// Removes all keys that are kept below `state_dir`.
+    pub fn discard_all(state_dir: &Path) -> std::io::Result<()> {
+        let directory = state_dir.join(DIRECTORY);
+        if directory.exists() {
+            std::fs::remove_dir_all(directory)?;
+        }
+        Ok(())
+    }
+
     /// Removes the keys of this CA, once the cluster uses them, with all that were kept before. Later ones stay:
     /// the members may just be deciding on the next change.
     pub fn discard(state_dir: &Path, ca: KeyPrint) -> std::io::Result<()> {

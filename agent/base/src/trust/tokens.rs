@@ -326,6 +326,17 @@ impl Tokens {
         })
     }
 
+    /// Forgets all tokens, with their secrets.
+    pub fn erase(&self) -> Result<(), TokensError> {
+        if self.lock().is_empty() {
+            return Ok(());
+        }
+        self.change(|entries| {
+            entries.clear();
+            Ok(())
+        })
+    }
+
     /// The secret of a token that this machine may use now.
     pub fn find(&self, id: &TokenId, machine: NodeId, now: Wall) -> Result<Secret, TokenRefused> {
         let entries = self.lock();

@@ -59,6 +59,13 @@ impl Reachability {
         }
     }
 
+    /// The time since a peer last answered or called, or else since this agent's start.
+    #[must_use]
+    pub fn silent_for(&self, peer: NodeId, now: Mono) -> Duration {
+        let last = self.contacts.get(&peer).max(self.pings.get(&peer));
+        now.since(last.copied().unwrap_or_default())
+    }
+
     /// The peers that have answered pings for `time`, while gossip has not seen them.
     #[must_use]
     pub fn tcp_only(&self, time: Duration, now: Mono) -> Vec<NodeId> {

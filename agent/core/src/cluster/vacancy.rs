@@ -14,7 +14,7 @@ pub enum WantedSize {
     AtLeast(u16),
 }
 
-/// Is there a place for a new server or witness? `present` has the members that answer, and the machines that were just admitted.
+/// Is there a place for a new server or witness? `present` has the members that answer or may be restarting, and the machines that were just admitted.
 #[must_use]
 pub fn has_vacancy(
     roster: &Roster,

@@ -8,6 +8,7 @@ mod archive;
 mod backoff;
 mod commands;
 mod coverage;
+mod departure;
 mod job;
 mod moved;
 pub mod proof;
@@ -73,8 +74,17 @@ struct BackupKeeper {
     members: Vec<BackupCandidate>,
 }
 
-/// Keeps the backups for as long as the task lives.
+/// Keeps the backups for as long as this node is a member. Never returns.
 pub async fn run(node: Arc<BackupContext>) {
+    tokio::select! {
+        biased;
+        () = departure::await_departure(&node) => departure::end_backups(&node).await,
+        () = run_as_member(Arc::clone(&node)) => return,
+    }
+    std::future::pending().await
+}
+
+async fn run_as_member(node: Arc<BackupContext>) {
     if !node.settings.restore.is_drill {
         moved::confirm_machine(&node).await;
     }

@@ -37,6 +37,10 @@ pub async fn maintain_certificates(node: Arc<ClusterContext>) {
             () = node.trust.tokens_changed() => true,
             () = node.clocks.pulse(pause) => false,
         };
+        if node.cluster.has_departed() {
+            pause = TRUST_PERIOD;
+            continue;
+        }
         if changed {
             for (member, address) in node.cluster.others() {
                 share_tokens(&node, member, address).await;

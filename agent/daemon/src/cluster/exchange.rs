@@ -225,7 +225,7 @@ async fn note_refusal(node: &ClusterContext, peer: NodeId, address: SocketAddr, 
                 .cluster
                 .with_roster(|roster| roster.everyone().contains(&peer));
             if refusal.code != "parted" && is_member == Some(true) {
-                node.cluster.note_removed();
+                node.cluster.note_removed(peer);
             }
         }
         "unproven" if !node.cluster.lifecycle().joined && !node.trust.holds_authority() => {

@@ -3,6 +3,7 @@
 pub mod address;
 pub mod certificates;
 pub mod clones;
+pub mod erasure;
 pub mod exchange;
 pub mod founding;
 pub mod gossip;

@@ -7,11 +7,13 @@ use super::store::Store;
 use parking_lot::MutexGuard;
 use pgaa_base::durable::{DiskMutex, DurableError};
 use pgaa_core::cluster::lifecycle::{Lifecycle, Stage};
+use pgaa_core::cluster::membership::membership_voters;
 use pgaa_core::cluster::reachability::{Reach, Reachability};
 use pgaa_core::cluster::record::{Catalog, NodeRecord};
 use pgaa_core::cluster::roster::{MergeOutcome, MergeRefused, Roster};
 use pgaa_core::ids::NodeId;
 use pgaa_core::observed::Fact;
+use pgaa_core::quorum::is_majority;
 use pgaa_core::time::{Mono, Now};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -43,8 +45,8 @@ struct Inner {
     catalogs: BTreeMap<NodeId, Catalog>,
     /// The last roster that refused to merge, for people.
     parted: Option<String>,
-    /// Has a member said that this node was removed?
-    is_removed: bool,
+    /// The members that have said that this node was removed.
+    removed_by: BTreeSet<NodeId>,
 }
 
 /// The shared knowledge.
@@ -245,13 +247,26 @@ impl ClusterState {
     }
 
     /// Notes that a member says that this node was removed.
-    pub fn note_removed(&self) {
-        self.lock().is_removed = true;
+    pub fn note_removed(&self, member: NodeId) {
+        self.lock().removed_by.insert(member);
     }
 
     #[must_use]
     pub fn is_removed(&self) -> bool {
-        self.lock().is_removed
+        !self.lock().removed_by.is_empty()
+    }
+
+    /// Has this node left the mesh for good? A minority's word isn't enough, because it may have removed the others by force.
+    #[must_use]
+    pub fn has_departed(&self) -> bool {
+        let known = self.lock();
+        let is_outvoted = |roster: &Roster| {
+            let voters = membership_voters(roster);
+            is_majority(voters.intersection(&known.removed_by).count(), voters.len())
+        };
+        known.lifecycle.stage == Stage::Left
+            || known.lifecycle.replaced
+            || !known.removed_by.is_empty() && known.roster.as_ref().is_some_and(is_outvoted)
     }
 
     /// Why another part of the cluster was refused, or refuses this node, if so.
@@ -286,6 +301,12 @@ impl ClusterState {
     /// Notes that a peer answered a ping.
     pub fn note_ping(&self, node: NodeId, sent_at: Mono) {
         self.lock().reachability.note_ping(node, sent_at);
+    }
+
+    /// The time since a peer last answered or called, or else since this agent's start.
+    #[must_use]
+    pub fn silent_for(&self, node: NodeId, now: Mono) -> Duration {
+        self.lock().reachability.silent_for(node, now)
     }
 
     /// The peers that have answered only over TCP for this long.

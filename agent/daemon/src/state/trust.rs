@@ -63,6 +63,11 @@ impl TrustState {
         *held = Some(authority);
     }
 
+    /// Forgets the CA, and returns it.
+    pub fn take_authority(&self) -> Option<Authority> {
+        self.authority.lock().take()
+    }
+
     /// The gossip keys.
     pub fn keys(&self) -> anyhow::Result<Keyring> {
         self.keyring

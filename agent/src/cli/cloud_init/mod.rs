@@ -107,7 +107,6 @@ fn describe_secrets(arguments: &RenderArgs, user_data: &str) -> Result<(), Comma
     let (_, configuration, _) = machine::split_template(user_data)?;
     let validity = match config::check_text(&configuration)?.late_joins.as_secs() / 3600 {
         0 => "until all expected machines have".to_owned(),
-        hours @ 1..=24 => format!("for {hours} hours (cluster.late_joins_h)"),
         hours => format!("while a node is missing, for {hours} hours (cluster.late_joins_h)"),
     };
     print_notice(&format!(

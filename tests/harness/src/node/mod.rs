@@ -16,7 +16,10 @@ use crate::server::SERVER_BIN;
 use anyhow::{Context, Result, ensure};
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use nix::sys::signal::Signal;
+use pgaa_base::clock::Clocks;
+use pgaa_base::trust::{JoinToken, TokenEntry};
 use pgaa_network::control::client::Client;
+use std::collections::BTreeMap;
 use std::fs;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
@@ -370,10 +373,36 @@ impl Node {
     }
 
     fn start_daemon(&self, command: &str) -> Result<()> {
+        self.waive_vacancies()?;
         let log = self.directory.join("agent.log");
         let agent = Daemon::spawn("pgaa-agent", &mut self.agent_command(&[command]), &log)?;
         *lock(&self.agent) = Some(agent.with_share_of_a_service()?);
         Ok(())
+    }
+
+    /// Most scenarios add machines as they like. So with the usual `late_joins_h`, a new agent starts with its token stored like one from
+    /// `token create --machines any`.
+    fn waive_vacancies(&self) -> Result<()> {
+        let read = |path| fs::read_to_string(path).unwrap_or_default();
+        let stored = self.file("state/tokens.json");
+        let is_due = read(self.config_file()).contains("late_joins_h = 24\n") && !stored.exists();
+        let token = JoinToken::parse(read(self.file("token")).trim()).ok();
+        let Some(token) = token.filter(|_| is_due) else {
+            return Ok(());
+        };
+        let entry = TokenEntry {
+            secret: token.secret,
+            created_at: Clocks::start().wall(),
+            expires_at: None,
+            revoked: false,
+            uses: BTreeMap::new(),
+            machines_max: Some(u32::MAX),
+        };
+        if !self.file("state").exists() {
+            server_directory(&self.file("state"), 0o700)?;
+        }
+        let text = serde_json::to_string(&BTreeMap::from([(token.id, entry)]))?;
+        server_file(&stored, &text, 0o600)
     }
 
     /// Starts PostgreSQL; returns at once.

@@ -43,6 +43,7 @@ fn a_clone_of_a_running_member_is_refused() -> Result<()> {
             "a stream between the members broke off"
         );
 
+        a.run("pgaa-agent", &["config", "set", "cluster.wanted_nodes=4"])?;
         clone.shell(BECOME_ANOTHER)?;
         clone.reboot()?;
         yard.await_mesh(seconds(120), &[a, b, c, clone])?;

@@ -21,8 +21,10 @@ fn a_fourth_machine_joins_one_leaves_one_is_destroyed() -> Result<()> {
 
         yard.add()?;
         let [a, b, c, d] = yard.each()?;
+        a.run("pgaa-agent", &["config", "set", "cluster.wanted_nodes=4"])?;
         d.switch_on()?;
         yard.await_mesh(seconds(120), &[a, b, c, d])?;
+        a.run("pgaa-agent", &["config", "unset", "cluster.wanted_nodes"])?;
         yard.await_answer(&[d], "select count(*) from visit", "3")?;
         visit(yard, &[a, b, c, d], "with the fourth")?;
 

@@ -71,6 +71,7 @@ fn after_a_total_loss_the_user_data_restores_the_mesh_once() -> Result<()> {
         await_restorable(yard, a)?;
         await_no_problems(yard, &all)?;
 
+        a.run("pgaa-agent", &["config", "set", "cluster.wanted_nodes=4"])?;
         [a, b, c].into_iter().try_for_each(Machine::reboot)?;
         yard.add_with(&user_data)?;
         let all @ [_, _, _, d] = yard.each()?;

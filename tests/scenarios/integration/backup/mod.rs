@@ -3,6 +3,7 @@
 
 mod clones;
 mod damage;
+mod departure;
 mod hung;
 mod loss;
 mod meshes;

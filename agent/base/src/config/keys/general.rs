@@ -52,7 +52,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "24",
         "How long the first join token admits more machines after the cluster has formed, in hours. With 0 it \
          admits only the first `bootstrap_expect` machines, and others need a token from `pgaa-agent token create`. \
-         With more than 24, or with `wanted_nodes`, it only admits a machine while a node is missing. The same on all nodes.",
+         Otherwise it admits a machine while a node is missing: see `wanted_nodes`. The same on all nodes.",
     ),
     define_key(
         "cluster.max_nodes",

@@ -13,7 +13,7 @@ pub use edit::{
     parse_name, set_in_file,
 };
 pub use inherit::{for_restore, inherit_settings, overrides_repository, repository_digest};
-pub use stored::{DIRECTORY, read_applied, store_applied, store_files};
+pub use stored::{DIRECTORY, erase_files, read_applied, store_applied, store_files};
 
 use super::fragment::{Fragment, SettingValue, parameter_name};
 use super::keys::{self, ConfigKey};

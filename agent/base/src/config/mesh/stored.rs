@@ -60,3 +60,13 @@ pub fn store_applied(state_dir: &Path, mesh: &MeshConfig) -> Result<(), DurableE
         .filter(|path| !kept.contains(path));
     unused.try_for_each(|path| durable::remove(&path))
 }
+
+/// Removes the files of all versions, also the passphrases.
+pub fn erase_files(state_dir: &Path) -> Result<(), DurableError> {
+    let entries = fs::read_dir(state_dir.join(DIRECTORY))
+        .into_iter()
+        .flatten()
+        .flatten();
+    let mut files = entries.filter(|it| it.file_name().to_string_lossy().starts_with("backup."));
+    files.try_for_each(|it| durable::remove(&it.path()))
+}
