@@ -93,7 +93,8 @@ fn a_delete_of_a_row_whose_commit_time_is_gone_is_an_incident() -> Result<()> {
             let is_shown = |_: &Cluster| {
                 let id = a.sql("select id from pgaa.incident where kind = 'conflict'")?;
                 let shown = a.order(&["conflict", "show", &id])?;
-                ensure!(shown.contains("later"), "{shown}");
+                ensure!(shown.contains(r#""body":"later""#), "{shown}");
+                ensure!(a.application_sql("table note")?.is_empty());
                 Ok(())
             };
             cluster

@@ -44,10 +44,7 @@ pub fn resolve_and_record(local: Row, remote: Option<Row>, index: Option<&[u8]>)
     let collides = index.is_some() && remote.is_some_and(|remote| local.differs_in_key(remote));
     verdict.is_recorded |= collides;
     verdict.is_queued |= !verdict.applies && remote.is_some_and(|lost| may_outlive(lost, local));
-    // Vacuum has discarded commit times from after this delete, so the row may be newer. No other node still has it.
-    let may_remove_newer = action == Action::Delete
-        && matches!(age, Age::NotAfter(at) if at > worker::remote_commit().at);
-    if verdict.concurrent == Some(true) && !collides || may_remove_newer {
+    if verdict.concurrent == Some(true) && !collides {
         locks::conflicts::note_conflict(local.table());
     }
     if local.table().is_referenced() && remote.is_none_or(|remote| local.differs_in_key(remote)) {
