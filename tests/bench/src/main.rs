@@ -9,6 +9,7 @@ mod conflicts;
 mod copies;
 mod cpu;
 mod faults;
+mod feeds;
 mod formation;
 mod homes;
 mod join;
@@ -53,7 +54,7 @@ const NEVER: Duration = Duration::from_secs(120);
 type Measure = fn() -> Result<()>;
 
 /// What can be measured alone. `join` stands for [`JOIN_PARTS`].
-const PARTS: [(&str, Measure); 33] = [
+const PARTS: [(&str, Measure); 34] = [
     ("far", large_join::far),
     ("large", large_join::large),
     ("restore", restore::measure),
@@ -82,6 +83,7 @@ const PARTS: [(&str, Measure); 33] = [
     ("twin", twin::compare),
     ("homes", homes::compare),
     ("locks", locks::compare),
+    ("feeds", feeds::compare),
     ("pooler", pooler::compare),
     ("faults", faults::compare),
     ("scale", scale::measure),

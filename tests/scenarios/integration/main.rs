@@ -23,6 +23,7 @@ mod evidence;
 mod expelling;
 mod failed_statements;
 mod failover;
+mod feeds;
 mod findings;
 mod forgetting;
 mod gate;

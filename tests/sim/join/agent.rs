@@ -451,6 +451,7 @@ impl World {
             | Action::WriteSettings
             | Action::RestartPostgres { .. }
             | Action::GiveUpSlot { .. }
+            | Action::DiscardConsumerWal { .. }
             | Action::EndTransaction { .. }
             | Action::SetRoutes { .. }
             | Action::Checkpoint

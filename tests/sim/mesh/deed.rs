@@ -77,7 +77,7 @@ fn one(
         Action::GiveUpSlot {
             slot, subscriber, ..
         } => servers.give_up(machine, slot, *subscriber),
-        Action::EndTransaction { .. } => return Deed::Failed,
+        Action::DiscardConsumerWal { .. } | Action::EndTransaction { .. } => return Deed::Failed,
         Action::Checkpoint => servers.checkpoint(machine),
         Action::EnsureLocalNode => {
             let name = pglogical_node_name(me, agent.disk.setup.epoch);

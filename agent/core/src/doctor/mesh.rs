@@ -314,7 +314,7 @@ impl MeshFacts<'_> {
         for slot in &self.server.idle_slots {
             check.warn(
                 format!(
-                    "nobody reads {}, which doesn't belong to the mesh and retains {}",
+                    "nobody reads the slot {}, which retains {}",
                     slot.name,
                     format_size(slot.retained_bytes)
                 ),

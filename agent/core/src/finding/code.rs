@@ -37,6 +37,7 @@ pub enum FindingCode {
     ConflictLogOff,
     ConflictUndecided,
     ConnectionsRefused,
+    ConsumerBehind,
     ConsumerStale,
     CopiesMissing,
     CounterUnproven,

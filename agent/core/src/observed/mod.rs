@@ -3,6 +3,7 @@
 //! A fact may be unknown, and then says why. Nothing that can lose data may follow from an
 //! unknown fact, nor from a peer being unreachable.
 
+pub mod consumer;
 pub mod server_module;
 pub mod storage;
 

@@ -1,5 +1,6 @@
 //! Facts about a server's disk: the transactions that retain its WAL, and damage.
 
+use super::consumer::Consumer;
 use serde::Deserialize;
 
 /// See the module's description.
@@ -18,6 +19,10 @@ pub struct StorageFacts {
     pub oldest_id: Option<(String, u64)>,
     /// Users' logical slots from before this node was resynchronised.
     pub stale_slots: Vec<String>,
+    /// Users' logical slots that belong to the mesh.
+    pub consumers: Vec<Consumer>,
+    /// Users' subscriptions whose worker keeps failing, as quoted names.
+    pub failing_subscriptions: Vec<String>,
     /// Users' subscriptions that the agent has disabled, as quoted names.
     pub stopped_subscriptions: Vec<String>,
 }

@@ -50,6 +50,13 @@ pub enum Action {
         /// The retained WAL and the disk's usage, for messages.
         reason: String,
     },
+    /// Drop this node's copy of a consumer's slot, because it retains too much WAL.
+    DiscardConsumerWal {
+        /// The slot's name.
+        slot: String,
+        /// The retained WAL, for messages.
+        reason: String,
+    },
     /// Terminate a session, because the WAL that its transaction retains is about to fill the disk.
     EndTransaction {
         /// The transaction's ID.
@@ -196,6 +203,9 @@ impl fmt::Display for Action {
             Action::GiveUpSlot { slot, reason, .. } => {
                 write!(f, "drop slot {slot}: {reason}")
             }
+            Action::DiscardConsumerWal { slot, reason } => {
+                write!(f, "discard the WAL of the consumer's slot {slot}: {reason}")
+            }
             Action::EndTransaction { reason, .. } => write!(f, "end {reason}"),
             Action::Checkpoint => write!(f, "write a checkpoint"),
             Action::EnsureLocalNode => write!(f, "create or correct the pglogical node"),
@@ -251,6 +261,7 @@ impl Action {
             Action::DropSubscription { .. }
             | Action::DropSlot { .. }
             | Action::GiveUpSlot { .. }
+            | Action::DiscardConsumerWal { .. }
             | Action::EndTransaction { .. }
             | Action::AnnounceLeaving { .. }
             | Action::FinishLeaving => true,

@@ -74,6 +74,11 @@ fn check_one(action: &Action, inputs: &Inputs<'_>) -> Result<(), PlanViolation> 
                 return Err(PlanViolation::GivesUpUnproven(action.to_string()));
             }
         }
+        Action::DiscardConsumerWal { .. } => {
+            if super::consumers::slot_to_discard(inputs).as_ref() != Some(action) {
+                return Err(PlanViolation::GivesUpUnproven(action.to_string()));
+            }
+        }
         Action::EndTransaction { .. } => {
             if !super::wal_holders::transactions_to_end(inputs).contains(action) {
                 return Err(PlanViolation::GivesUpUnproven(action.to_string()));

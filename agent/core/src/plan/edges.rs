@@ -148,6 +148,16 @@ fn plan_existing_subscription(
         .or_else(undecided)
         .or_else(relayed)
     {
+        // pglogical can take three minutes to replace a worker, and other streams wait for this spool.
+        let drains =
+            facts.enabled && spools::must_drain(view, provider, facts) && undecided().is_none();
+        if drains && outage_reason(view, name).is_some() {
+            return plan.actions.push(Action::KickSubscription {
+                provider,
+                subscription: name.to_owned(),
+                reason: "its spool has no worker",
+            });
+        }
         let reason = format!("{}: {reason}", record.name);
         return spools::disable_when_drained(view, plan, provider, (name, facts), reason);
     }

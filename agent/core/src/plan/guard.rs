@@ -2,7 +2,7 @@
 //! arithmetic is in [`crate::wal_guard`].
 
 use super::slots::slot_of;
-use super::{Inputs, Plan, View, wal_holders};
+use super::{Inputs, Plan, View, consumers, wal_holders};
 use crate::cluster::reachability::Reach;
 use crate::cluster::roster::Roster;
 use crate::finding::{Finding, FindingCode, Health, Subject};
@@ -206,7 +206,10 @@ fn plan_slot_drop(inputs: &Inputs<'_>, plan: &mut Plan) {
             return;
         }
     }
-    if let Some((held, reason)) = slot_to_drop(inputs) {
+    // A consumer may still continue on another node, whereas a member would be resynchronised.
+    if let Some(action) = consumers::slot_to_discard(inputs) {
+        plan.actions.push(action);
+    } else if let Some((held, reason)) = slot_to_drop(inputs) {
         plan.actions.push(Action::GiveUpSlot {
             slot: held.slot,
             subscriber: held.subscriber,
@@ -219,7 +222,7 @@ fn plan_slot_drop(inputs: &Inputs<'_>, plan: &mut Plan) {
 }
 
 impl Plan {
-    /// Does it drop a member's slot or end a session to free WAL?
+    /// Does it drop a slot or end a session to free WAL?
     #[must_use]
     pub fn frees_wal(&self) -> bool {
         self.actions.iter().any(|it| victim_of(it).is_some())
@@ -241,7 +244,7 @@ enum Victim<'a> {
 }
 
 fn victim_of(action: &Action) -> Option<Victim<'_>> {
-    if let Action::GiveUpSlot { slot, .. } = action {
+    if let Action::GiveUpSlot { slot, .. } | Action::DiscardConsumerWal { slot, .. } = action {
         Some(Victim::Slot(slot))
     } else if let Action::EndTransaction { xid, .. } = action {
         Some(Victim::Transaction(*xid))

@@ -338,7 +338,9 @@ impl Memory {
     pub fn note_guarded(&mut self, action: &Action, now: Mono) {
         if matches!(
             action,
-            Action::GiveUpSlot { .. } | Action::EndTransaction { .. }
+            Action::GiveUpSlot { .. }
+                | Action::DiscardConsumerWal { .. }
+                | Action::EndTransaction { .. }
         ) {
             self.gave_up = Some(now);
         } else if *action == Action::Checkpoint {

@@ -7,6 +7,7 @@ mod absence;
 pub mod action;
 pub mod check;
 pub mod clock;
+mod consumers;
 mod edges;
 mod gaps;
 mod guard;

@@ -1,4 +1,4 @@
-//! Reports damaged pages, and the slots and subscriptions of users that a resynchronisation has left behind.
+//! Reports damaged pages, and users' subscriptions that stand still.
 
 use super::{Plan, View};
 use crate::cluster::lifecycle::Stage;
@@ -23,12 +23,12 @@ pub(super) fn add_findings(view: &View<'_>, plan: &mut Plan) {
         command: "pgaa-agent self-test; then upgrade pgaa, or report its output".to_owned(),
         subject: Subject::default(),
     }));
-    // Names of slots have only letters, digits and underscores.
-    plan.findings.extend(storage.stale_slots.iter().map(|slot| Finding {
+    super::consumers::add_findings(view, plan);
+    plan.findings.extend(storage.failing_subscriptions.iter().map(|name| Finding {
         severity: Health::Degraded,
-        code: FindingCode::ConsumerStale.into(),
-        text: format!("the slot {slot} is from before this node was resynchronised, so its consumer has missed changes"),
-        command: format!("drop the slot, and set the consumer up again with a new initial copy; then DELETE FROM pgaa.stale_slot WHERE name = '{slot}'"),
+        code: FindingCode::SubscriptionStopped.into(),
+        text: format!("the subscription {name} keeps failing, so it gets no changes and its publisher retains WAL"),
+        command: "read its errors in PostgreSQL's log".to_owned(),
         subject: Subject::default(),
     }));
 }

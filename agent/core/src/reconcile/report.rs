@@ -137,6 +137,7 @@ pub fn build_report(inputs: &Inputs<'_>, plan: &Plan, mut around: StatusInputs) 
         durability: around.durability,
         flow: around.flow,
         locks: around.locks,
+        consumers: postgres.map_or_else(Vec::new, |it| it.storage.consumers.clone()),
         founding: around.founding.map(|(founding, _, _)| founding),
         proofs: around.proofs,
         backup: around.backup,

@@ -6,6 +6,7 @@
 
 mod backup;
 pub mod causes;
+pub mod feeds;
 mod home;
 pub mod shared;
 
@@ -22,6 +23,7 @@ use crate::failover::durability::DurabilityReport;
 use crate::finding::{Finding, Health, WaitingOn};
 use crate::ids::{ClusterId, Lsn, NodeId, Ordinal};
 use crate::observed::SettingDrift;
+use crate::observed::consumer::Consumer;
 use crate::replication::flow::FlowReport;
 use crate::replication::locks::LocksReport;
 use crate::replication::tables::TablesReport;
@@ -60,6 +62,9 @@ pub struct StatusReport {
     /// Row locks across the nodes, unless they are turned off.
     #[serde(default)]
     pub locks: Option<LocksReport>,
+    /// Users' logical slots.
+    #[serde(default)]
+    pub consumers: Vec<Consumer>,
     /// Every member that is known, the answering one among them, by name.
     pub members: Vec<MemberReport>,
     /// The nodes that only vote. They are not among `members`.

@@ -159,6 +159,9 @@ async fn perform_action(
             // It retains some WAL on a disk that is about to fill, and is recreated later.
             discard_value(sql.rows.forget_deletes().await)
         }
+        Action::DiscardConsumerWal { slot, .. } => {
+            discard_value(sql.replication.discard_consumer_slot(slot).await)
+        }
         Action::EndTransaction { xid, .. } => {
             sql.instance.end_transaction(*xid).await?;
             discard_value(sql.rows.log_running_transactions().await)

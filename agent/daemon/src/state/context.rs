@@ -103,7 +103,7 @@ context!(
 
 context!(
     SchemaContext { schema: SchemaState, conflicts: ConflictState, join_lease: JoinLease, for_rows: RowsContext }
-    SchemaHandles { ddl: Ddl, tables: Tables }
+    SchemaHandles { ddl: Ddl, replication: Replication, tables: Tables }
 );
 
 context!(

@@ -16,6 +16,7 @@ pub mod lock_policy;
 mod merge;
 pub mod order;
 mod refusal;
+pub mod resend;
 mod retry;
 mod transaction;
 pub mod writer;

@@ -8,7 +8,7 @@ use crate::mesh::worker;
 use crate::pg::{self, Call, Procedure};
 use crate::rows::internal_trigger;
 use crate::session::builtins::Function;
-use crate::session::statement;
+use crate::session::{feeds, statement};
 use pgrx::{pg_guard, pg_sys};
 
 fn function_by_name(name: &[u8]) -> Option<Function> {
@@ -49,6 +49,12 @@ fn function_by_name(name: &[u8]) -> Option<Function> {
         b"serve_locks" => crate::locks::pipe::serve_locks,
         b"lock_state" => crate::locks::report::lock_state,
         b"advance_counter" => crate::locks::sequences::advance_counter,
+        b"slot_label" => feeds::functions::slot_label,
+        b"label_slot" => feeds::functions::label_slot,
+        b"scan_commits" => feeds::functions::scan_commits,
+        b"last_commit_end" => feeds::functions::last_commit_end,
+        b"hash_key" => crate::apply::resend::hash_key,
+        b"resend_row" => crate::apply::resend::resend_row,
         b"has_gap" => crate::apply::continuity::has_gap,
         b"flush_wal" => crate::session::position::flush_wal,
         b"await_origin" => crate::session::position::await_origin,

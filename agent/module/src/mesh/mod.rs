@@ -23,6 +23,7 @@ pub mod prefetch;
 pub mod privileges;
 pub mod progress;
 pub mod record;
+pub mod resent_row;
 pub mod rule;
 pub mod schema_version;
 pub mod scope;

@@ -31,6 +31,11 @@ pub fn read_local_column(column: &CStr) -> Option<usize> {
     scan.next_row()?.datum(number).map(Datum::value)
 }
 
+/// Keeps no lock. Needs a transaction.
+pub fn has_rows(name: &CStr) -> bool {
+    open(name, pg_sys::AccessShareLock).is_some_and(|table| Scan::all(&table).next_row().is_some())
+}
+
 pub fn is_on(column: &CStr) -> bool {
     read_local_column(column).is_some_and(|value| value != 0)
 }

@@ -41,6 +41,21 @@ impl<'a> Record<'a> {
         Record(unsafe { &*(*context).reader })
     }
 
+    pub fn new(reader: &'a pg_sys::XLogReaderState) -> Record<'a> {
+        if reader.record.is_null() {
+            pgrx::error!("no WAL record is decoded");
+        }
+        Record(reader)
+    }
+
+    pub fn origin(self) -> u16 {
+        self.decoded().record_origin
+    }
+
+    pub fn end(self) -> u64 {
+        self.0.EndRecPtr
+    }
+
     pub fn decoded(self) -> &'a pg_sys::DecodedXLogRecord {
         // SAFETY: the reader has decoded a record.
         unsafe { &*self.0.record }

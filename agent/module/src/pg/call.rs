@@ -3,6 +3,7 @@
 use super::generated::ColumnSet;
 use super::{Relation, Row};
 use pgrx::pg_sys::{self, Datum, FunctionCallInfo, NullableDatum, Oid};
+use std::ffi::{CStr, CString};
 use std::marker::PhantomData;
 
 /// A call in progress. PostgreSQL passes it to a function in place of a `FunctionCallInfo`.
@@ -44,6 +45,34 @@ impl<'a> Call<'a> {
 
     pub fn oid(self, index: usize) -> Option<Oid> {
         self.get(index).map(|oid| (oid.value() as u32).into())
+    }
+
+    /// An argument of a strict function. Raises an error unless it is declared with this type.
+    fn typed_value(self, index: usize, wanted: Oid) -> Datum {
+        let (mut types, mut count) = (std::ptr::null_mut(), 0);
+        // SAFETY: the function returns an array of so many types.
+        let types = unsafe {
+            pg_sys::get_func_signature((*(*self.0).flinfo).fn_oid, &mut types, &mut count);
+            std::slice::from_raw_parts(types, count as usize)
+        };
+        if types.get(index) != Some(&wanted) {
+            pgrx::error!("a function of the schema pgaa has an unknown signature");
+        }
+        self.value(index)
+    }
+
+    /// A `text` argument of a strict function.
+    pub fn text(self, index: usize) -> &'a CStr {
+        // SAFETY: it has this type.
+        unsafe { super::c_string(self.typed_value(index, pg_sys::TEXTOID)) }
+    }
+
+    /// A `text[]` argument of a strict function.
+    pub fn texts(self, index: usize) -> Vec<Option<CString>> {
+        let array = self.typed_value(index, pg_sys::TEXTARRAYOID);
+        // SAFETY: it has this type.
+        let texts = unsafe { super::text_array_elements(Some(array)) }.into_iter();
+        texts.map(|text| CString::new(text?).ok()).collect()
     }
 
     /// The value to return. `None` makes the result null.

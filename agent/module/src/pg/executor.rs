@@ -272,7 +272,10 @@ impl<'a> Executor<'a> {
                 (Some(old), Some(new)) => {
                     pg_sys::ExecSimpleRelationUpdate(target, state, recheck, old, new)
                 }
-                (Some(old), None) => pg_sys::ExecSimpleRelationDelete(target, state, recheck, old),
+                (Some(old), None) => {
+                    allow_delete((*target).ri_RelationDesc);
+                    pg_sys::ExecSimpleRelationDelete(target, state, recheck, old)
+                }
                 (None, Some(new)) => pg_sys::ExecSimpleRelationInsert(target, state, new),
                 (None, None) => {}
             }
@@ -287,6 +290,21 @@ impl<'a> Executor<'a> {
             if let Some(context) = (*self.state).es_per_tuple_exprcontext.as_ref() {
                 pg_sys::MemoryContextReset(context.ecxt_per_tuple_memory);
             }
+        }
+    }
+}
+
+/// PostgreSQL refuses to delete from a published table without a replica identity. But the mesh must be able to undo an insert there.
+///
+/// # Safety
+///
+/// The table must be open.
+unsafe fn allow_delete(table: pg_sys::Relation) {
+    // SAFETY: the caller's promise. The first call fills this process's cached copy, unless the table can't be published.
+    unsafe {
+        pg_sys::RelationBuildPublicationDesc(table, &mut pg_sys::PublicationDesc::default());
+        if let Some(cached) = (*table).rd_pubdesc.as_mut() {
+            cached.pubactions.pubdelete = false;
         }
     }
 }

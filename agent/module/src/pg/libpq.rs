@@ -37,6 +37,7 @@ functions! {
     get_result = c"PQgetResult": fn(Handle) -> Handle;
     result_status = c"PQresultStatus": fn(Handle) -> c_int;
     error_field = c"PQresultErrorField": fn(Handle, c_int) -> *const c_char;
+    get_value = c"PQgetvalue": fn(Handle, c_int, c_int) -> *const c_char;
     clear = c"PQclear": fn(Handle);
     get_copy_data = c"PQgetCopyData": fn(Handle, *mut *mut u8, c_int) -> c_int;
     put_copy_data = c"PQputCopyData": fn(Handle, *const u8, c_int) -> c_int;
@@ -59,8 +60,22 @@ fn find_symbol(name: &CStr) -> Handle {
 /// `PGRES_COPY_BOTH`
 const COPY_BOTH: c_int = 8;
 
+/// `PGRES_TUPLES_OK`
+const TUPLES_OK: c_int = 2;
+
 /// `PG_DIAG_SEVERITY_NONLOCALIZED`
 const SEVERITY: c_int = b'V' as c_int;
+
+/// The outcome of a query for one value.
+pub enum Answer {
+    /// Empty for null.
+    Value(String),
+    /// The texts are the message, the detail and the hint.
+    Error {
+        sqlstate: String,
+        texts: [String; 3],
+    },
+}
 
 /// A libpq connection, and whether a command of it has failed. Its errors are libpq's messages.
 pub struct Connection(Handle, Cell<bool>);
@@ -121,6 +136,10 @@ impl Connection {
         self.call(LIBPQ.status) == 0
     }
 
+    pub fn require_open(&self) -> Result<(), String> {
+        self.require(self.is_open())
+    }
+
     pub fn socket(&self) -> RawFd {
         self.call(LIBPQ.socket)
     }
@@ -173,6 +192,33 @@ impl Connection {
             (LIBPQ.clear)(result);
             status
         })
+    }
+
+    /// The outcome of that command, once it has arrived.
+    pub fn answer(&self) -> Result<Option<Answer>, String> {
+        self.consume()?;
+        if self.call(LIBPQ.is_busy) != 0 {
+            return Ok(None);
+        }
+        // SAFETY: the texts are null or terminated, and are copied at once. The end of the command follows its result without delay.
+        unsafe {
+            let result = (LIBPQ.get_result)(self.0);
+            if result.is_null() {
+                return Ok(None);
+            }
+            let copy = |text| String::from_utf8_lossy(&super::copy_bytes(text)).into_owned();
+            let field = |code: u8| copy((LIBPQ.error_field)(result, code.into()));
+            let answer = match (LIBPQ.result_status)(result) {
+                TUPLES_OK => Answer::Value(copy((LIBPQ.get_value)(result, 0, 0))),
+                _ => Answer::Error {
+                    sqlstate: field(b'C'),
+                    texts: b"MDH".map(field),
+                },
+            };
+            (LIBPQ.clear)(result);
+            (LIBPQ.clear)((LIBPQ.get_result)(self.0));
+            Ok(Some(answer))
+        }
     }
 
     /// Reads from the socket.

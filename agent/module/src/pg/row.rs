@@ -86,6 +86,15 @@ impl<'a> Row<'a> {
             .collect()
     }
 
+    /// The tuple's bytes, with the values that are stored out of line.
+    pub fn flatten(self) -> Vec<u8> {
+        // SAFETY: the tuple is one of the table, and has this length.
+        unsafe {
+            let flat = &*pg_sys::toast_flatten_tuple(self.tuple, self.table.descriptor());
+            std::slice::from_raw_parts(flat.t_data.cast(), flat.t_len as usize).to_vec()
+        }
+    }
+
     /// The hash that equal values of a column share. `None` for null, and for a type without a hash function.
     pub fn hash_of(self, column: i16) -> Option<u64> {
         let (value, all) = (self.datum(column)?, self.table.columns());

@@ -57,6 +57,12 @@ impl Waiter {
     }
 }
 
+impl Drop for Waiter {
+    fn drop(&mut self) {
+        self.forget();
+    }
+}
+
 fn new_set(interests: &[Interest]) -> *mut pg_sys::WaitEventSet {
     // SAFETY: the set has room for these events, and lasts until it is freed.
     unsafe {

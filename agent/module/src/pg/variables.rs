@@ -1,7 +1,7 @@
 //! The server's variables, and functions that take and return only plain values.
 
 use pgrx::pg_sys;
-use std::ffi::{CStr, c_int};
+use std::ffi::{CStr, CString, c_int};
 
 pub fn has_active_snapshot() -> bool {
     // SAFETY: reads a variable of this process.
@@ -146,4 +146,37 @@ pub fn schema_of(relation: pg_sys::Oid) -> pg_sys::Oid {
 pub fn send_signal(pid: c_int, signal: c_int) {
     // SAFETY: touches no memory.
     unsafe { libc::kill(pid, signal) };
+}
+
+/// Needs a transaction.
+pub fn database_name() -> CString {
+    // SAFETY: the result is null or terminated.
+    let name = unsafe { super::optional_str(pg_sys::get_database_name(pg_sys::MyDatabaseId)) };
+    name.unwrap_or_default().to_owned()
+}
+
+/// Needs a transaction.
+pub fn role_name(role: pg_sys::Oid) -> CString {
+    // SAFETY: the result is null or terminated.
+    let name = unsafe { super::optional_str(pg_sys::GetUserNameFromId(role, true)) };
+    name.unwrap_or_default().to_owned()
+}
+
+/// The directory and the port of this server's first Unix socket.
+pub fn local_socket() -> [CString; 2] {
+    // SAFETY: reads settings that never change. The list is null or terminated.
+    let (list, port) = unsafe {
+        (
+            super::copy_bytes(pg_sys::Unix_socket_directories),
+            pg_sys::PostPortNumber,
+        )
+    };
+    let list = String::from_utf8_lossy(&list);
+    let first = list
+        .split(',')
+        .next()
+        .unwrap_or_default()
+        .trim()
+        .trim_matches('"');
+    [first.to_owned(), port.to_string()].map(|it| CString::new(it).unwrap_or_default())
 }

@@ -33,6 +33,12 @@ pub fn insert_position() -> u64 {
     unsafe { pg_sys::GetXLogInsertRecPtr() }
 }
 
+/// How far the WAL is on disk.
+pub fn flushed() -> u64 {
+    // SAFETY: the function takes its own lock, and needs no place for the timeline.
+    unsafe { pg_sys::GetFlushRecPtr(std::ptr::null_mut()) }
+}
+
 /// The end of this process's last commit record.
 pub fn last_commit_end() -> u64 {
     // SAFETY: copies a variable of this process.

@@ -70,6 +70,6 @@ pub extern "C-unwind" fn check_receiver(now_us: u64) {
 }
 
 /// As `pg_ctl` finds it out.
-fn is_stopping() -> bool {
+pub fn is_stopping() -> bool {
     std::fs::read("postmaster.pid").is_ok_and(|text| text.trim_ascii_end().ends_with(b"stopping"))
 }

@@ -1,8 +1,9 @@
 //! Wraps built-in functions whose effects don't reach logical decoding: `setval()`, `pg_notify()` and those of large objects.
-//! Also those that take advisory locks, generate keys, change a setting, emit a logical message and list a publication's tables.
+//! Also those that take advisory locks, generate keys, change a setting, emit a logical message, list a publication's tables, and list or advance slots.
 //!
 //! No hook sees their arguments, and libpq calls some without a query. So this changes their entries in the function manager's table.
 
+use super::feeds::slot_functions;
 use super::mesh_locks::advisory_lock;
 use super::scaffolding::publications;
 use super::{confine, large_objects, logical_messages, notify, pooled, setval};
@@ -66,6 +67,8 @@ const WRAPPERS: &[(u32, Function)] = &[
     (3460, large_objects::lo_put),
     (3577, logical_messages::emit_message),
     (3578, logical_messages::emit_message),
+    (3781, slot_functions::list_slots),
+    (3878, slot_functions::advance_slot),
     (6119, publications::list_tables),
     #[cfg(feature = "pg18")]
     (6428, random_uuids::version_4),

@@ -146,7 +146,7 @@ extern "C-unwind" fn is_adopted(record: Record) -> bool {
     }
 }
 
-fn may_be_foreign(origin: u16, xid: u32) -> bool {
+pub fn may_be_foreign(origin: u16, xid: u32) -> bool {
     let is_current = |owner: &Owner| match owner {
         Owner::Mesh(_) => true,
         Owner::Other { read_at } => pg::now().abs_diff(*read_at) < FOREIGN_FOR_US,

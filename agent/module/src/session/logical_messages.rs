@@ -4,7 +4,7 @@
 
 use crate::mesh::own_function::{call_with, find_own_function};
 use crate::mesh::scope::Identity;
-use crate::mesh::{mark, wal_message, worker};
+use crate::mesh::{mark, resent_row, wal_message, worker};
 use crate::pg::{self, Call};
 use crate::session::home::undo_log;
 use pgrx::pg_sys::{self, Datum};
@@ -40,7 +40,7 @@ unsafe extern "C-unwind" fn log_for_undo(call: Call) {
     }
 }
 
-/// Also refuses a message that would make the agents analyze another role's tables, or would pass for another role's commit.
+/// Also refuses a message that would make the agents analyze another role's tables, or would pass for another role's commit or row.
 ///
 /// # Safety
 ///
@@ -49,7 +49,7 @@ unsafe extern "C-unwind" fn log_for_undo(call: Call) {
 unsafe extern "C-unwind" fn is_duplicate(call: Call) -> bool {
     // SAFETY: the function is strict, and the prefix is a text.
     let prefix = unsafe { pg::c_string(call.value(1)) };
-    if [wal_message::ANALYZE, mark::ADMISSION].contains(&prefix) {
+    if [wal_message::ANALYZE, mark::ADMISSION, resent_row::PREFIX].contains(&prefix) {
         pgrx::error!(
             "this prefix is reserved for pgaa; choose one that doesn't begin with \"pgaa.\""
         );

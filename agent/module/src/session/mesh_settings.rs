@@ -74,6 +74,7 @@ fn on_transaction(event: pg_sys::XactEvent::Type) {
         sender::install();
     } else if is_any_sender {
         sender::shutdown::watch_consumer();
+        crate::session::feeds::install_in_sender();
     }
     if !is_worker && (is_sender || scope::is_mesh_process()) {
         crate::session::foreign_origin::adopt_transactions();

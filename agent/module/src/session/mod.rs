@@ -7,6 +7,7 @@ pub mod confine;
 pub mod copies;
 pub mod databases;
 pub mod drain;
+pub mod feeds;
 pub mod flow;
 pub mod foreign_origin;
 mod freezing;

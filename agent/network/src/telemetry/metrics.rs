@@ -4,6 +4,7 @@
 //! twice.
 
 mod backup;
+mod consumers;
 mod registry;
 
 use pgaa_core::clock::ClockVerdict;
@@ -43,6 +44,7 @@ pub fn render_metrics(report: &StatusReport, loop_age_ms: u64) -> String {
     let repaired = "Rows that were repaired since the agent started.";
     text.counter("rows_repaired", repaired, report.rows.repaired as f64);
     backup::backup_metrics(&mut text, report);
+    consumers::consumer_metrics(&mut text, &report.consumers);
     text.into_text()
 }
 

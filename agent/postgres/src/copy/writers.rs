@@ -17,16 +17,19 @@ impl Copier {
         self.stop_subscriptions().await
     }
 
-    /// Lets them commit again. Subscriptions wait for [`Copier::tend_consumers`].
+    /// Lets them commit again. Subscriptions wait for [`Copier::tend_subscriptions`].
     pub async fn end_drain(&self) -> Result<(), SqlError> {
         let session = self.pool.pooled(Purpose::Change);
         session.rows(&sql!("drain_end"), &[]).await.map(drop)
     }
 
-    /// Tells the members which logical slots users have here, and enables the subscriptions that were stopped.
-    pub async fn tend_consumers(&self, own_name: &str) -> Result<(), SqlError> {
-        let (session, sql) = (self.pool.pooled(Purpose::Change), sql!("consumers_tend"));
-        session.rows(&sql, &[&own_name]).await.map(drop)
+    /// Enables the subscriptions that were stopped, and notes those that keep failing.
+    pub async fn tend_subscriptions(&self) -> Result<(), SqlError> {
+        let (session, sql) = (
+            self.pool.pooled(Purpose::Change),
+            sql!("subscriptions_tend"),
+        );
+        session.rows(&sql, &[]).await.map(drop)
     }
 
     pub(super) async fn stop_subscriptions(&self) -> Result<(), SqlError> {

@@ -47,7 +47,7 @@ const ALLOWED: &[(&str, &str, &str)] = &[
         "a literal OID",
     ),
     (
-        "consumers.sql",
+        "streams.sql",
         "names before without its schema",
         "the text of a message",
     ),

@@ -2,6 +2,7 @@
 
 pub(super) mod durability;
 pub(super) mod edges;
+mod feeds;
 mod flow;
 pub(super) mod heartbeat;
 pub(super) mod lock_holders;

@@ -49,6 +49,9 @@ impl Rows {
     ) -> Result<Vec<RepairOutcome>, SqlError> {
         // The sessions hold their origins: a second one would be refused.
         let _one_at_a_time = self.repairing.lock().await;
+        let keys = as_json(&Vec::from_iter(repairs.iter().map(|it| &it.key)))?;
+        let session = self.pool.pooled(Purpose::Queue);
+        session.rows(&sql!("repair_note"), &[&table, &keys]).await?;
         let mut outcomes = vec![RepairOutcome::Raced; repairs.len()];
         let mut by_author: BTreeMap<Option<NodeId>, Vec<usize>> = BTreeMap::new();
         for (index, repair) in repairs.iter().enumerate() {

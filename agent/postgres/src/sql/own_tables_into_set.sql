@@ -5,7 +5,8 @@ SELECT pglogical.replication_set_add_table(s.set_name, c.oid)
   JOIN pglogical.local_node AS here ON here.node_id = s.set_nodeid
   JOIN pg_catalog.pg_namespace AS n ON n.nspname = 'pgaa'
   JOIN pg_catalog.pg_class AS c ON c.relnamespace = n.oid
- WHERE s.set_name = CASE WHEN c.relname IN ('consumer_slot', 'heartbeat', 'home_term', 'incident', 'incident_decision', 'lease_term', 'role',
+ WHERE s.set_name = CASE WHEN c.relname IN ('feed', 'feed_row', 'feed_step', 'feed_term',
+                                            'heartbeat', 'home_term', 'incident', 'incident_decision', 'lease_term', 'role',
                                             'schema_change', 'schema_term', 'sequence_value', 'server', 'withdrawn_change', 'withdrawn_commit') THEN $1::name
                          WHEN c.relname IN ('large_object_change', 'late_commit', 'late_outcome', 'notification', 'row_change', 'saved_change', 'term',
                                             'undo_log', 'view_change', 'view_refresh') THEN 'default_insert_only' END

@@ -38,4 +38,8 @@ SELECT pg_catalog.json_build_object(
     'stopped_subscriptions', ARRAY(SELECT pg_catalog.quote_ident(u.subname)
                                      FROM pgaa.stopped_subscription AS s JOIN pg_catalog.pg_subscription AS u ON u.oid::int8 = s.subscription
                                     WHERE NOT u.subenabled ORDER BY 1),
-    'stale_slots', ARRAY(SELECT s.name FROM pgaa.stale_slot AS s JOIN pg_catalog.pg_replication_slots AS r ON r.slot_name = s.name ORDER BY 1))
+    'failing_subscriptions', ARRAY(SELECT pg_catalog.quote_ident(u.subname)
+                                     FROM pgaa.failing_subscription AS f JOIN pg_catalog.pg_subscription AS u ON u.oid::int8 = f.subscription
+                                    WHERE f.since < pg_catalog.now() - interval '30 s' ORDER BY 1),
+    'consumers', ARRAY(SELECT pgaa.consumer_facts()),
+    'stale_slots', ARRAY(SELECT s.name FROM pgaa.stale_slots() AS s(name) ORDER BY 1))

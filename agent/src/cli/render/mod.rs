@@ -6,6 +6,7 @@
 pub mod backup;
 pub mod clock;
 pub mod conflicts;
+mod consumers;
 pub mod locks;
 pub mod lost;
 pub mod members;

@@ -1,6 +1,8 @@
 //! The whole status on a page.
 
-use super::{Page, Tint, backup, conflicts, members, proof, topology, unreplicated, words};
+use super::{
+    Page, Tint, backup, conflicts, consumers, members, proof, topology, unreplicated, words,
+};
 use pgaa_core::cluster::record::EdgeState;
 use pgaa_core::finding::{Finding, FindingCode, Health};
 use pgaa_core::status::causes::{self, Cause};
@@ -36,6 +38,7 @@ pub fn write_report(page: &mut Page, report: &StatusReport) {
     write_tables(page, report);
     unreplicated::write_local(page, &report.tables.unreplicated);
     conflicts::write_brief(page, &report.conflicts);
+    consumers::write_list(page, &report.consumers);
     write_differences(page, report);
 }
 

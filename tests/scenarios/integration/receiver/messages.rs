@@ -11,10 +11,10 @@ const SCHEMA: &str = "create table orders (id int primary key);
     create trigger announce after insert on orders for each row when (new.id = 3) execute function announce();
     alter table orders enable always trigger announce";
 
-/// The keys and messages of each transaction.
+/// The keys and messages of each transaction, in the slot that is named after the node.
 const CONSUMED: &str = "
     select string_agg(case when length(item) > 100 then length(item)::text else item end, ',' order by n) collate \"C\"
-      from pg_logical_slot_peek_binary_changes('consumer', null, null) with ordinality as c(lsn, xid, data, n),
+      from pg_logical_slot_peek_binary_changes(pgaa.own_name(), null, null) with ordinality as c(lsn, xid, data, n),
            substring(encode(data, 'escape') from '^(?:table public.orders: INSERT: id.integer.|message: transactional: 1 prefix: outbox, sz: [0-9]+ content):(.*)') as item
      where item is not null group by xid::text order by 1";
 
@@ -22,7 +22,9 @@ const CONSUMED: &str = "
 fn messages_arrive_once_and_in_their_place_also_through_a_relay() -> Result<()> {
     play_with(SCHEMA, |cluster, all @ [a, b, c]| {
         for node in all {
-            node.sql("select pg_create_logical_replication_slot('consumer', 'test_decoding')")?;
+            node.sql(
+                "select pg_create_logical_replication_slot(pgaa.own_name(), 'test_decoding')",
+            )?;
         }
         let emit =
             |content: &str| format!("select pg_logical_emit_message(true, 'outbox', {content})");

@@ -1,7 +1,6 @@
 //! What an administrator does to one server doesn't break the mesh.
 
 mod capture;
-mod consumers;
 mod dumps;
 mod gaps;
 mod indexes;
@@ -25,7 +24,7 @@ const NOTE: &str = "create table note (id int primary key)";
 const NOTES: &str = "select id from note order by id";
 
 /// Plays a scenario on a mesh of the first `members` nodes, which has this schema. The others aren't started.
-fn play_on<const N: usize>(
+pub fn play_on<const N: usize>(
     members: usize,
     schema: &str,
     scenario: impl FnOnce(&Cluster, [&Node; N]) -> Result<()>,
@@ -47,7 +46,7 @@ fn play_on<const N: usize>(
 }
 
 /// Waits until a superuser's query returns a row.
-fn await_row(cluster: &Cluster, node: &Node, query: &str) -> Result<()> {
+pub fn await_row(cluster: &Cluster, node: &Node, query: &str) -> Result<()> {
     let has_row = |_: &Cluster| {
         ensure!(node.sql(&format!("select exists ({query})"))? == "t");
         Ok(())

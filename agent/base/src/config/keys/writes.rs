@@ -36,7 +36,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         Default::EmptyList,
         "[\"shop_fra\"]",
         "Roles whose home is in the site SITE. They and their members write on one node at a time, if possible in \
-         that site. The same on all nodes. A new mesh creates the role OWNER_SITE if it is listed, with the password of \
-         postgres.owner.",
+         that site. The same on all nodes. A new mesh creates the role OWNER_SITE if it is listed. Its password is in the \
+         file site-passwords.",
     ),
 ];

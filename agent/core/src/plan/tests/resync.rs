@@ -88,6 +88,22 @@ fn a_gap_is_not_lost_while_the_relay_applies_a_transaction() {
     assert_eq!(state(&world), EdgeState::NeedsResync, "it lacks the gap");
 }
 
+#[test]
+fn a_relayed_author_whose_spool_has_no_worker_gets_one() {
+    let mut world = World::converged();
+    let name = |n| subscription_name((node(1), epoch(1)), (node(n), epoch(n)));
+    let is_kicked = |world: &World| {
+        let is_kick = |it: &Action| matches!(it, Action::KickSubscription { provider, .. } if *provider == node(2));
+        world.plan().actions.iter().any(is_kick)
+    };
+    world.memory.down_since.insert(name(2), Mono(0));
+    let author = world.subscription_mut(2);
+    (author.worker, author.order.route) = (false, Route::Relayed(name(3)));
+    assert!(!is_kicked(&world));
+    world.subscription_mut(2).order.receiver.has_backlog = true;
+    assert!(is_kicked(&world));
+}
+
 /// The next record of this node after `previous`, written at the same time.
 fn published(world: &World, previous: &NodeRecord) -> Publication {
     let publisher = Publisher {

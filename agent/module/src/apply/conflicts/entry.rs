@@ -258,16 +258,21 @@ pub fn describe_conflicting(conflicting: Row) -> String {
 
 /// Queues rows that have met no conflict.
 pub fn for_queued_rows<'a>(rows: impl Iterator<Item = Row<'a>>) -> Json {
-    let one = |row: Row| {
-        let shape = Shape::of(row.table());
-        queued_key_json(
-            &shape.quoted,
-            key_json(&shape, &row.values(&shape, 0, false)),
-            None,
-            None,
-        )
-    };
-    json::object([("suspects", json::array(rows.map(one)))])
+    json::object([("suspects", json::array(rows.map(table_and_key)))])
+}
+
+/// Notes a row for the feeds only.
+pub fn for_merged_row(row: Row, is_insert: bool) -> Json {
+    json::object([
+        ("merged", table_and_key(row)),
+        ("is_insert", json::plain(is_insert)),
+    ])
+}
+
+fn table_and_key(row: Row) -> Json {
+    let shape = Shape::of(row.table());
+    let key = key_json(&shape, &row.values(&shape, 0, false));
+    queued_key_json(&shape.quoted, key, None, None)
 }
 
 /// Counts updates whose authors had the rows.

@@ -11,12 +11,12 @@ use super::transaction::{self, Change};
 use crate::mesh::json::{self, Json};
 use crate::mesh::own_function::{call_with, find_own_function};
 use crate::mesh::rule::Action;
-use crate::mesh::{anomalies, worker};
+use crate::mesh::{anomalies, own_table, worker};
 use crate::pg::scratch::Scratch;
 use crate::pg::{self, Row};
 use crate::rows::shape::Shape;
 use pgrx::pg_sys::{self, XactEvent};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::mem::take;
 
@@ -36,6 +36,7 @@ struct Routine {
 
 thread_local! {
     static ROUTINE: RefCell<Routine> = RefCell::default();
+    static FEEDS: Cell<(bool, pg_sys::TimestampTz)> = const { Cell::new((false, 0)) };
 }
 
 /// Call it after all others whose callbacks must see what this one writes before a commit.
@@ -66,6 +67,20 @@ pub fn note_refused(change: &Change, shape: Option<&Shape>, reason: &Reason) {
 /// Queues rows for comparison.
 pub fn queue_rows<'a>(rows: impl Iterator<Item = Row<'a>>) {
     add_anomaly(|| entry::for_queued_rows(rows));
+}
+
+/// Notes a row in which concurrent changes have met without a conflict.
+pub fn note_merged(row: Row, is_insert: bool) {
+    add_settled(|| entry::for_merged_row(row, is_insert));
+}
+
+/// Does this node have the slot of a feed? The answer is at most a second old.
+pub fn has_feeds() -> bool {
+    let now = pg::now();
+    if now.abs_diff(FEEDS.get().1) > 1_000_000 {
+        FEEDS.set((own_table::has_rows(c"feed_slot"), now));
+    }
+    FEEDS.get().0
 }
 
 /// Adds an entry after which the nodes may differ.

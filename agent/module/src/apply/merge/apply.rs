@@ -77,6 +77,7 @@ impl<'a> Merger<'a> {
         let check = |row: Row<'a>| {
             find_conflicting(row).map_or(Ok(()), |conflicting| Err((row, conflicting)))
         };
+        self.note_if_concurrent(matches!(change, Change::Insert(_)));
         let is_known = |insert: &Version| author_knowledge(*insert) != Knowledge::Unseen;
         let knows_row = self.state.inserts.iter().any(is_known);
         let (action, sent, (relayed_old, mut relayed_new)) = match change {
@@ -117,6 +118,14 @@ impl<'a> Merger<'a> {
         emit_change(table, false, &relayed_old, Some(&relayed_new));
         self.finish(action, sent, result);
         Ok(())
+    }
+
+    /// Other nodes have other versions of the row between two concurrent changes, which matters to a consumer that changes its node.
+    fn note_if_concurrent(&self, is_insert: bool) {
+        let verdict = || verdict::decide_for_current(Action::Update, commits::row_age(self.local));
+        if conflicts::has_feeds() && (is_insert || verdict().concurrent == Some(true)) {
+            conflicts::note_merged(self.local, is_insert);
+        }
     }
 
     /// Takes in a row with another key, like a concurrent insert, and gives the result `key`. `stored` is that row's version here.

@@ -1,18 +1,18 @@
-//! Keeps a consumer from continuing with the slot or the position of another node: see `docs/replicas.md`.
+//! Refuses a consumer where its slot or its position would skip changes: see `docs/feeds.md`.
 //!
 //! PostgreSQL accepts any position as a start, and skips the changes before it.
 
 use crate::mesh::own_function::call_typed;
 use crate::mesh::{position_file, worker};
-use crate::pg::{self, wal};
+use crate::pg::decoder::Decoder;
+use crate::pg::{self, wal, walsender};
 use pgrx::pg_sys::panic::ErrorReport;
 use pgrx::pg_sys::{self, LogicalDecodingContext, ReplicationSlotPersistency};
-use pgrx::{PgLogLevel, PgSqlErrorCode, pg_guard};
+use pgrx::{PgLogLevel, PgSqlErrorCode};
 use std::path::PathBuf;
 
-/// Call it when the reading or the creation of a user's slot begins.
-#[pg_guard]
-pub extern "C-unwind" fn check_slot(context: &LogicalDecodingContext) {
+/// Call it when the reading or the creation of a user's slot begins. Returns whether [`check_position`] applies.
+pub fn check_slot(context: &LogicalDecodingContext) -> bool {
     // SAFETY: this process has acquired the slot. The others read its own state.
     let (slot, exports_snapshot) = unsafe {
         (
@@ -20,30 +20,31 @@ pub extern "C-unwind" fn check_slot(context: &LogicalDecodingContext) {
             pg_sys::am_walsender && pg_sys::IsTransactionBlock(),
         )
     };
-    // The first is `pg_replication_slot_advance()`. The second begins an initial copy, and its transaction must take no snapshot yet.
-    if context.fast_forward || exports_snapshot {
-        return;
+    // That begins an initial copy, and its transaction must take no snapshot yet.
+    if exports_snapshot {
+        return false;
     }
     let name = pg::name_text(&slot.name).to_string_lossy();
     let is_new = slot.persistency == ReplicationSlotPersistency::RS_EPHEMERAL;
     let is_mesh_database = pg::in_transaction(|| {
-        let position = slot.confirmed_flush.cast_signed();
-        let arguments = [(&*name).into(), is_new.into(), position.into()];
+        let arguments = [
+            (&*name).into(),
+            is_new.into(),
+            walsender::is_stream_delayed().into(),
+        ];
         call_typed(c"check_consumer_slot", arguments);
         worker::own_schema() != pg_sys::InvalidOid
     });
-    if is_mesh_database && !pg::is_recovering() {
-        check_position(context, &name);
-    }
+    is_mesh_database && !context.fast_forward && !pg::is_recovering()
 }
 
 /// A position beyond the end of the WAL is another server's. The WAL would reach it one day, so the slot's directory keeps that end for
 /// the next attempts. PostgreSQL removes the file with the slot.
-fn check_position(context: &LogicalDecodingContext, name: &str) {
-    let file = PathBuf::from_iter(["pg_replslot", name, "pgaa_limit"]);
+pub fn check_position(decoder: Decoder) {
+    let name = walsender::logical_slot().unwrap_or_default()[0].to_string_lossy();
+    let file = PathBuf::from_iter(["pg_replslot", &name, "pgaa_limit"]);
     let limit = position_file::read(&file).unwrap_or_else(wal::insert_position);
-    // SAFETY: the function compares the position with the start.
-    if !unsafe { pg_sys::SnapBuildXactNeedsSkip(context.snapshot_builder, limit) } {
+    if !decoder.starts_after(limit) {
         _ = std::fs::remove_file(file);
         return;
     }
@@ -51,10 +52,10 @@ fn check_position(context: &LogicalDecodingContext, name: &str) {
     _ = position_file::write(&file, limit, true);
     ErrorReport::new(
         PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
-        format!("the position requested for replication slot \"{name}\" is from another node"),
+        format!("the position requested for replication slot \"{name}\" is from another server"),
         pgrx::function_name!(),
     )
-    .set_detail("Each node has its own WAL, so the consumer would skip changes here.")
-    .set_hint("Connect to the consumer's former node by its own address. Or drop this slot, and set the consumer up again with a new initial copy.")
+    .set_detail("It lies beyond this slot's WAL, so the consumer would skip changes.")
+    .set_hint("Discard the consumer's stored position, and give it a new initial copy.")
     .report(PgLogLevel::ERROR);
 }

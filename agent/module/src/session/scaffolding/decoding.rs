@@ -2,10 +2,11 @@
 
 use super::{consumers, is_own_schema, publications};
 use crate::mesh::record::Record;
-use crate::mesh::{scope, wal_message};
+use crate::pg::decoder::Decoder;
 use crate::pg::scratch::Scratch;
 use crate::pg::tree::Tree;
 use crate::pg::{self, Relation};
+use crate::session::feeds;
 use pgrx::pg_guard;
 use pgrx::pg_sys::{
     self, LogicalDecodingContext, ReorderBuffer, ReorderBufferChange, ReorderBufferTXN, RmgrIds,
@@ -13,8 +14,9 @@ use pgrx::pg_sys::{
 use std::ffi::c_int;
 use std::ptr::{fn_addr_eq, null_mut};
 
-/// The resource managers whose records carry all changes and messages, and the one whose record completes a new slot.
-const WRAPPED: [RmgrIds::Type; 4] = [
+/// The resource managers whose records carry all changes, messages and commits, and the one whose record completes a new slot.
+const WRAPPED: [RmgrIds::Type; 5] = [
+    RmgrIds::RM_XACT_ID,
     RmgrIds::RM_HEAP_ID,
     RmgrIds::RM_HEAP2_ID,
     RmgrIds::RM_LOGICALMSG_ID,
@@ -42,17 +44,10 @@ unsafe extern "C-unwind" fn decode_hook(
     // SAFETY: the reader has decoded a record. This frame owns nothing, so an error may jump over it.
     unsafe {
         let record = Record::of(context);
-        // pglogical sends only the replication sets that its subscriber asks for.
-        if pg::name_text(&(*(*context).slot).data.plugin) != c"pglogical_output"
-            && !scope::is_mesh_process()
+        if feeds::is_consumer(pg::name_text(&(*(*context).slot).data.plugin))
+            && !precede_record(context, record)
         {
-            if !has_filter(&*(*context).reorder) {
-                consumers::check_slot(&*context);
-                install_filter(&mut *(*context).reorder);
-            }
-            if record.message_prefix().is_some_and(wal_message::is_own) {
-                return;
-            }
+            return;
         }
         let index = WRAPPED
             .iter()
@@ -60,6 +55,32 @@ unsafe extern "C-unwind" fn decode_hook(
         if let Some(next) = index.and_then(|index| NEXT[index]) {
             next(context, buffer);
         }
+    }
+}
+
+/// Returns whether a consumer's record is still to be decoded.
+///
+/// # Safety
+///
+/// The context must be decoding this record.
+#[pg_guard]
+unsafe extern "C-unwind" fn precede_record(
+    context: *mut LogicalDecodingContext,
+    record: Record,
+) -> bool {
+    // SAFETY: the caller's promise.
+    unsafe {
+        let decoder = Decoder::new(context);
+        if !has_filter(&*(*context).reorder) {
+            let is_checked = consumers::check_slot(&*context);
+            install_filter(&mut *(*context).reorder);
+            if feeds::serve(decoder, || {
+                _ = is_checked.then(|| consumers::check_position(decoder))
+            }) {
+                return false;
+            }
+        }
+        feeds::admit(decoder, record)
     }
 }
 

@@ -75,8 +75,9 @@ fn generic_summary(code: FindingCode) -> Option<&'static str> {
         Code::UserDataOutdated => "new machines can't use the user-data",
         Code::TokenLongLived => "a join token stays valid for days",
         Code::TransactionRetainsWal => "an open transaction retains WAL",
-        Code::ConsumerStale => "a consumer has missed changes",
-        Code::SubscriptionStopped => "a subscription is disabled",
+        Code::ConsumerBehind => "a consumer is behind",
+        Code::ConsumerStale => "a consumer can't continue on a node",
+        Code::SubscriptionStopped => "a subscription stands still",
         Code::UntrustedCode => "other nodes run code of ordinary roles as superuser",
         Code::ApplyBlocked
         | Code::BackupLost

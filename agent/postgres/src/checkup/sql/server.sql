@@ -36,7 +36,9 @@ SELECT pg_catalog.jsonb_build_object(
                                           'name', s.slot_name,
                                           'retained_bytes', greatest(pg_catalog.pg_current_wal_lsn() - s.restart_lsn, 0)::int8)
                                  FROM pg_catalog.pg_replication_slots AS s
-                                WHERE NOT s.active AND s.slot_name !~ '^(pgl_.*_)?pgaa_'),
+                                WHERE NOT s.active AND s.slot_name !~ '^(pgl_.*_)?pgaa_'
+                                  AND NOT EXISTS (SELECT FROM pgaa.feed AS f JOIN pgaa.feed_term AS t ON t.feed = f.id
+                                                   WHERE f.name = s.slot_name::text AND t.read_at > pg_catalog.now() - interval '5 s')),
            'settings', (SELECT pg_catalog.jsonb_object_agg(s.name, pg_catalog.jsonb_build_array(s.value, s.sourcefile IS NOT NULL AND NOT s.is_sized))
                           FROM settings AS s
                          WHERE coalesce(s.sourcefile, '') !~ '90-pgaa[.]conf$'

@@ -1,6 +1,10 @@
 -- The user's tables are gone: consumers of this node have missed changes, and no damaged page of a table is left.
+-- The other nodes keep their copies of a feed's slot.
+SELECT pgaa.discard_slot(s.name) FROM pgaa.consumer_slots() AS s WHERE s.feed IS NOT NULL;
+DELETE FROM pgaa.feed_slot;
+DELETE FROM pgaa.contested_row;
 INSERT INTO pgaa.stale_slot
-SELECT pgaa.consumer_slots(), pg_catalog.pg_current_wal_insert_lsn()
+SELECT s.name, pg_catalog.pg_current_wal_insert_lsn() FROM pgaa.consumer_slots() AS s
     ON CONFLICT (name) DO UPDATE SET emptied_at = excluded.emptied_at;
 DELETE FROM pgaa.drain;
 DELETE FROM pgaa.bulk_delete;

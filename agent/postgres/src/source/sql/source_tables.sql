@@ -79,6 +79,7 @@ SELECT pg_catalog.format('%I.%I', n.nspname, c.relname),
      -- The schema changes come as rows that were run already. Whoever lacks an end mark of the schema lease
      -- must not change the schema.
  WHERE s.set_name IN ('default', 'default_insert_only') AND (n.nspname <> 'pgaa' OR c.relname NOT IN ('large_object_change', 'notification'))
-    OR s.set_name = 'pgaa' AND c.relname IN ('consumer_slot', 'home_term', 'incident', 'incident_decision', 'role', 'schema_change', 'schema_term',
+    OR s.set_name = 'pgaa' AND c.relname IN ('feed', 'feed_row', 'feed_step', 'feed_term',
+                                             'home_term', 'incident', 'incident_decision', 'role', 'schema_change', 'schema_term',
                                              'server', 'withdrawn_change')
  ORDER BY 2 DESC, 1

@@ -14,7 +14,7 @@ BEGIN
                schema text, "table" text, index text, key text[], key_text text, kind text, resolution text,
                concurrent boolean, amount int8, origin int4, xid text, lsn pg_lsn, remote_us int8, remote_tuple json,
                local_origin int4, local_xid text, local_us int8, local_tuple json, older_row json, suspects json,
-               quoted text, sqlstate text, message text, detail text)
+               merged json, quoted text, sqlstate text, message text, detail text)
     ), node AS (
         SELECT k.number, k.node, s.name
           FROM (SELECT o.number, o.node FROM pgaa.origin_node AS o UNION ALL SELECT 0, l.node FROM pgaa.local AS l) AS k
@@ -39,7 +39,16 @@ BEGIN
                                      conflict_type, conflict_resolution, concurrent, amount, suspects, older_row)
     SELECT 'changes', e.conflict_id, e.object_schema, e.object_name, e.key, e.origin, e.local_origin,
            e.kind, e.resolution, e.concurrent, coalesce(e.amount, 1), e.suspects, e.older_row
-      FROM entry AS e;
+      FROM entry AS e WHERE e.merged IS NULL;
+    PERFORM pgaa.note_contested(pg_catalog.json_agg(k.key), k.may_be_missing)
+       FROM pg_catalog.json_to_recordset(entries::json) AS e(schema text, "table" text, key json, suspects json, merged json, is_insert boolean),
+            LATERAL (SELECT pg_catalog.json_array_elements(e.suspects), true
+                      UNION ALL
+                     SELECT e.merged, e.is_insert WHERE e.merged IS NOT NULL
+                      UNION ALL
+                     SELECT pg_catalog.json_build_object('table', pg_catalog.quote_ident(e.schema) || '.' || pg_catalog.quote_ident(e."table"), 'key', e.key), false
+                      WHERE e.key IS NOT NULL AND e."table" IS NOT NULL) AS k(key, may_be_missing)
+      WHERE EXISTS (SELECT FROM pgaa.feed_slot) GROUP BY k.may_be_missing;
 END
 $function$;
 
@@ -48,6 +57,7 @@ CREATE OR REPLACE FUNCTION pgaa.queue_rows(suspects text) RETURNS void
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
     INSERT INTO pgaa.conflict_inbox (entry, suspects) VALUES ('skipped', queue_rows.suspects::json);
+    PERFORM pgaa.note_contested(queue_rows.suspects::json, true);
 END
 $function$;
 

@@ -65,3 +65,17 @@ BEGIN
     END LOOP;
 END
 $function$;
+
+-- Notes the enabled subscriptions whose worker has not lasted 5 s. One that fails is started again and again. The agent calls it.
+CREATE OR REPLACE FUNCTION pgaa.watch_subscriptions() RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+    failing int8[] := ARRAY(
+        SELECT s.id FROM pgaa.user_subscriptions() AS s
+         WHERE s.is_enabled AND NOT EXISTS (
+               SELECT FROM pg_catalog.pg_stat_get_subscription(s.id::oid) AS w, pg_catalog.pg_stat_get_activity(w.pid) AS a
+                WHERE w.relid IS NULL AND w.received_lsn IS NOT NULL AND a.backend_start < pg_catalog.now() - interval '5 s'));
+BEGIN
+    DELETE FROM pgaa.failing_subscription AS f WHERE f.subscription <> ALL (failing);
+    INSERT INTO pgaa.failing_subscription SELECT pg_catalog.unnest(failing) ON CONFLICT DO NOTHING;
+END
+$function$;

@@ -1,0 +1,57 @@
+//! The SQL functions that send a contested row to a consumer again: see `docs/design/feeds.md`.
+
+use super::writer::store::as_owner;
+use crate::mesh::resent_row::{self, Kind, PREFIX};
+use crate::mesh::wal_message::log_transactional;
+use crate::pg::{self, Call};
+use crate::rows::scan::{Access, find_and_lock};
+use crate::rows::{Table, Values, shape};
+use pgrx::{pg_guard, pg_sys};
+
+/// Works on the table and the key that the first two arguments name. `None` if the table has another key by now.
+fn with_key<T>(call: Call, work: impl FnOnce(&Table, &Values, &[i16]) -> Option<T>) -> Option<T> {
+    pg::require_superuser();
+    let texts = call.texts(1);
+    as_owner(call.oid(0)?, |table| {
+        let numbers = shape::key_numbers(table.relation);
+        (numbers.len() == texts.len()).then_some(())?;
+        let parse = |(number, text): (&i16, &Option<_>)| {
+            let column = table.columns().find(|it| it.number == *number)?;
+            Some((column, Some(column.parse(Option::as_deref(text)?))))
+        };
+        let key: Option<Values> = numbers.iter().zip(&texts).map(parse).collect();
+        work(table, &key?, &numbers)
+    })
+}
+
+/// `pgaa.hash_key(relation, key)`
+#[pg_guard]
+pub extern "C-unwind" fn hash_key(call: Call) -> pg_sys::Datum {
+    let hash = with_key(call, |table, key, numbers| {
+        Some(resent_row::hash_key(table.form(key, None), numbers))
+    });
+    call.result(hash.map(Into::into))
+}
+
+/// `pgaa.resend_row(relation, key, stream, may_be_missing, was_deleted)`. The row's lock keeps the message in its place among the
+/// row's changes.
+#[pg_guard]
+pub extern "C-unwind" fn resend_row(call: Call) -> pg_sys::Datum {
+    let [stream, may_be_missing, was_deleted] = [2, 3, 4].map(|it| call.value(it).value() as u64);
+    let is_sent = with_key(call, |table, key, numbers| {
+        let access = Access::by_key(table, key)?;
+        let found = find_and_lock(table, || access.clone().find(table, |_| true));
+        let kind = match found {
+            Some(_) if may_be_missing | was_deleted != 0 => Kind::Replace,
+            Some(_) => Kind::Update,
+            None if was_deleted != 0 && access.dirty_versions(table).is_empty() => {
+                return Some(true);
+            }
+            None => Kind::Delete,
+        };
+        let row = found.unwrap_or_else(|| table.form(key, None));
+        log_transactional(PREFIX, resent_row::encode(stream, kind, row, numbers));
+        Some(found.is_some())
+    });
+    is_sent.unwrap_or(true).into()
+}

@@ -1,0 +1,124 @@
+//! Lets a consumer's slot continue on any node: see `docs/design/feeds.md`.
+//!
+//! The consumer's positions are no LSNs of this node, and PostgreSQL has no hook for its replies. So the sender's first record enters
+//! a loop of ours, which returns when the consumer ends the stream.
+
+mod consumer;
+pub mod functions;
+mod opening;
+mod recorder;
+pub mod slot_functions;
+mod stream;
+
+use super::foreign_origin;
+use crate::mesh::record::Record;
+use crate::mesh::resent_row::{self, ResentRow};
+use crate::mesh::{scope, wal_message};
+use crate::pg::decoder::{Changes, Decoder, Hooks};
+use crate::pg::walsender::{self, StreamHooks};
+use crate::pg::{self, Row};
+use opening::Opening;
+use std::cell::RefCell;
+use std::ffi::CStr;
+use stream::Stream;
+
+/// A position has its term above so many bits of an LSN.
+const LSN_BITS: u32 = 48;
+
+thread_local! {
+    static STREAM: RefCell<Option<(Stream, Opening)>> = const { RefCell::new(None) };
+}
+
+/// Call it once in a WAL sender that is not the mesh's.
+pub fn install_in_sender() {
+    walsender::delay_streams(StreamHooks {
+        delays: || walsender::logical_slot().is_some_and(|[_, plugin]| is_consumer(plugin)),
+        // A fatal error may be raised while the stream is in use.
+        on_error: || _ = STREAM.with(|stream| stream.try_borrow_mut().map(|mut it| it.take())),
+    });
+}
+
+/// pglogical sends only the replication sets that its subscriber asks for.
+pub fn is_consumer(plugin: &CStr) -> bool {
+    plugin != c"pglogical_output" && !scope::is_mesh_process()
+}
+
+fn with_stream<T>(work: impl FnOnce(&mut Stream, &mut Opening) -> T) -> Option<T> {
+    STREAM.with_borrow_mut(|it| it.as_mut().map(|(stream, opening)| work(stream, opening)))
+}
+
+/// Call it at a consumer's first record. `check_start` refuses a position of the first term. Returns whether it has decoded that
+/// record, and all later ones.
+pub fn serve(decoder: Decoder, check_start: impl FnOnce()) -> bool {
+    let opened = walsender::is_stream_delayed().then(|| stream::open(decoder));
+    let Some((mut stream, opening)) = opened.flatten() else {
+        check_start();
+        if walsender::is_stream_delayed() {
+            walsender::begin_stream();
+            walsender::flush();
+        }
+        return false;
+    };
+    let shift = opening.shift();
+    decoder.start_at(opening.start);
+    if shift == 0 {
+        check_start();
+    }
+    stream.begin();
+    STREAM.set(Some((stream, opening)));
+    decoder.run(HOOKS, shift);
+    STREAM.take();
+    true
+}
+
+const HOOKS: Hooks = Hooks {
+    await_wal: |position| with_stream(|stream, _| stream.await_wal(position)) == Some(true),
+    after_record: |end| with_stream(|stream, _| stream.note_record(end)) == Some(true),
+    send: |message, end| _ = with_stream(|stream, _| stream.send(message, end)),
+    on_progress: || _ = with_stream(|stream, _| stream.note_work()),
+    needs_delete,
+    replace_message,
+};
+
+/// Call it before each record of a consumer is decoded. Returns whether it is decoded at all.
+pub fn admit(decoder: Decoder, record: Record) -> bool {
+    let (origin, commit, prefix) = (record.origin(), record.commit(), record.message_prefix());
+    let is_feed = with_stream(|_, opening| {
+        let until = opening.received.get(&origin);
+        decoder.set_skipped(
+            commit
+                .zip(until)
+                .is_some_and(|(it, until)| it.origin_end <= *until),
+        );
+    });
+    // Each node has other origins for the same transactions.
+    if origin != 0 && pg::is_sender() && !foreign_origin::may_be_foreign(origin, record.xid()) {
+        decoder.hide_origin();
+    }
+    prefix
+        .is_none_or(|it| !wal_message::is_own(it) || is_feed.is_some() && it == resent_row::PREFIX)
+}
+
+fn needs_delete(row: Row) -> bool {
+    let is_doubtful = with_stream(|_, opening| {
+        let keys = opening.doubtful.get(&row.table().oid().to_u32());
+        keys.is_some_and(|it| it.hashes.contains(&resent_row::hash_key(row, &it.columns)))
+    });
+    is_doubtful == Some(true)
+}
+
+fn replace_message<'a>(prefix: &CStr, content: &'a [u8]) -> Option<Changes<'a>> {
+    let ResentRow {
+        stream,
+        key_hash,
+        mut changes,
+    } = (prefix == resent_row::PREFIX).then(|| resent_row::decode(content))??;
+    with_stream(|_, opening| {
+        if stream != opening.stream {
+            changes.kinds = &[];
+        } else if let Some(keys) = opening.doubtful.get_mut(&changes.table.to_u32()) {
+            keys.hashes.remove(&key_hash);
+        }
+        changes
+    })
+}

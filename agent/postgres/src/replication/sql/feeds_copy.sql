@@ -1,0 +1,2 @@
+-- Creates this node's copies of the feeds' slots. Idempotent.
+SELECT pgaa.copy_slots()

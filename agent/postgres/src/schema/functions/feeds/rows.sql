@@ -1,0 +1,122 @@
+-- Two nodes can reach the same rows by different changes. So a node that takes over a feed sends the contested rows again.
+-- docs/design/feeds.md
+
+-- The module replaces both bodies. The first returns the hash by which a sender recognises the key.
+CREATE OR REPLACE FUNCTION pgaa.hash_key(relation oid, key text[]) RETURNS int8 LANGUAGE plpgsql STRICT AS 'BEGIN RETURN NULL; END';
+
+-- Writes the present version of a row into the WAL, for the stream of one term. Returns false if it has sent a delete instead, which
+-- may overtake an insert. A later call, with `was_deleted`, checks that.
+CREATE OR REPLACE FUNCTION pgaa.resend_row(relation oid, key text[], stream int8, may_be_missing boolean, was_deleted boolean) RETURNS boolean
+    LANGUAGE plpgsql STRICT AS 'BEGIN RETURN false; END';
+
+CREATE OR REPLACE FUNCTION pgaa.stream_id(term pgaa.feed_term) RETURNS int8 LANGUAGE sql IMMUTABLE RETURN term.feed # term.number::int8;
+
+-- `keys` is as for suspects_name.sql.
+CREATE OR REPLACE FUNCTION pgaa.note_contested(keys json, may_be_missing boolean) RETURNS void
+    LANGUAGE plpgsql STRICT SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+    INSERT INTO pgaa.contested_row AS c
+    SELECT DISTINCT pg_catalog.md5(k."table" || k.key::text)::uuid, k."table", k.key, note_contested.may_be_missing
+      FROM pg_catalog.json_to_recordset(keys) AS k("table" text, key text[])
+     WHERE k.key <> '{}' AND EXISTS (SELECT FROM pgaa.feed_slot) ORDER BY 1
+        ON CONFLICT (id) DO UPDATE SET may_be_missing = c.may_be_missing OR excluded.may_be_missing;
+END
+$function$;
+
+-- A row stays contested while it waits for the row check, or while a slot of this node could still decode its last conflict.
+CREATE OR REPLACE FUNCTION pgaa.expire_contested_rows() RETURNS void LANGUAGE plpgsql AS $function$
+DECLARE
+    horizon int4 := (SELECT coalesce(pg_catalog.max(pg_catalog.age(r.catalog_xmin)), -1)
+                       FROM pgaa.consumer_slots() AS s JOIN pg_catalog.pg_replication_slots AS r ON r.slot_name::text = s.name WHERE s.feed IS NOT NULL);
+BEGIN
+    DELETE FROM pgaa.contested_row AS d WHERE d.id IN (
+        SELECT c.id FROM pgaa.contested_row AS c
+         WHERE pg_catalog.age(c.xmin) > horizon
+           AND NOT EXISTS (SELECT FROM pgaa.suspects AS s WHERE s.relation = c.relation AND s.key = c.key)
+           AND NOT EXISTS (SELECT FROM pgaa.conflict_inbox AS i WHERE i.suspects IS NOT NULL)
+           FOR UPDATE OF c SKIP LOCKED);
+    DELETE FROM pgaa.feed_row AS r USING pgaa.feed_term AS t
+     WHERE (t.feed, t.number, t.node) = (r.feed, r.number, pgaa.own_digits()) AND NOT r.is_due
+       AND NOT EXISTS (SELECT FROM pgaa.contested_row AS c WHERE c.id = r.id);
+END
+$function$;
+
+-- Tells the next term's node which rows this node may have wrong.
+CREATE OR REPLACE FUNCTION pgaa.share_contested_rows(term pgaa.feed_term) RETURNS void LANGUAGE plpgsql AS $function$
+BEGIN
+    INSERT INTO pgaa.feed_row (feed, number, id, is_due, relation, key, may_be_missing)
+    SELECT term.feed, term.number, c.id, false, c.relation, c.key, true FROM pgaa.contested_row AS c
+     WHERE c.may_be_missing
+       AND NOT EXISTS (SELECT FROM pgaa.feed_row AS r WHERE (r.feed, r.number, r.id, r.is_due) = (term.feed, term.number, c.id, false));
+END
+$function$;
+
+-- Queues the rows that a new term has to send: those that the consumer may have got wrong before `lsn` of the former term, this
+-- node's contested ones, and those of late commits, which the former node may have applied.
+CREATE OR REPLACE FUNCTION pgaa.queue_feed_rows(term pgaa.feed_term, former pgaa.feed_term, lsn int8) RETURNS void LANGUAGE plpgsql AS $function$
+BEGIN
+    INSERT INTO pgaa.feed_row (feed, number, id, is_due, relation, key, may_be_missing)
+    SELECT term.feed, term.number, pg_catalog.md5(e.relation || e.key::text)::uuid, true, e.relation, e.key, pg_catalog.bool_or(e.may_be_missing)
+      FROM (SELECT r.relation, r.key, r.may_be_missing FROM pgaa.feed_row AS r
+             WHERE (r.feed, r.number) = (former.feed, former.number) AND (r.sent_before IS NULL OR r.sent_before > lsn)
+             UNION ALL
+            SELECT c.relation, c.key, c.may_be_missing FROM pgaa.contested_row AS c
+             UNION ALL
+            SELECT s.relation, pgaa.key_in(r.fields, pg_catalog.to_regclass(s.relation)), true
+              FROM pgaa.saved_change AS s, LATERAL (VALUES (s.old_row), (s.new_row)) AS r(fields) WHERE r.fields IS NOT NULL) AS e
+     WHERE e.key <> '{}' GROUP BY e.relation, e.key;
+END
+$function$;
+
+-- The rows that the consumer may have although this node inserts them after `lsn`. Each line has a table, the number of its key's
+-- columns, those columns, and the keys' hashes.
+CREATE OR REPLACE FUNCTION pgaa.doubtful_keys(term pgaa.feed_term, lsn int8) RETURNS SETOF text LANGUAGE plpgsql AS $function$
+DECLARE
+    name text;
+BEGIN
+    FOR name IN SELECT DISTINCT r.relation FROM pgaa.feed_row AS r WHERE (r.feed, r.number) = (term.feed, term.number) AND r.is_due LOOP
+        BEGIN
+            RETURN QUERY
+            SELECT pg_catalog.concat_ws(' ', x.indrelid, x.indnkeyatts, pg_catalog.array_to_string(x.indkey[0:x.indnkeyatts - 1], ' '), (
+                       SELECT pg_catalog.string_agg(pgaa.hash_key(x.indrelid, r.key)::text, ' ') FROM pgaa.feed_row AS r
+                        WHERE (r.feed, r.number, r.relation) = (term.feed, term.number, name) AND r.is_due AND r.may_be_missing
+                          AND (r.sent_before IS NULL OR r.sent_before > lsn)))
+              FROM pg_catalog.pg_index AS x WHERE x.indexrelid = pgaa.key_index(pg_catalog.to_regclass(pgaa.present_name(name)));
+        EXCEPTION WHEN data_exception THEN
+            -- The key has another type by now.
+            CONTINUE;
+        END;
+    END LOOP;
+END
+$function$;
+
+-- The agent calls it. Sends queued rows of this node's terms for a tenth of a second, and returns whether to call it again at once.
+CREATE OR REPLACE FUNCTION pgaa.resend_feed_rows() RETURNS boolean
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '10ms' AS $function$
+DECLARE
+    one record;
+    is_sent boolean;
+    has_sent boolean := false;
+BEGIN
+    UPDATE pgaa.feed_row AS r SET sent_before = pgaa.lsn_number(pg_catalog.pg_current_wal_insert_lsn()) FROM pgaa.feed_term AS t
+     WHERE (t.feed, t.number, t.node) = (r.feed, r.number, pgaa.own_digits()) AND r.state = 'sent' AND r.sent_before IS NULL;
+    -- The random order keeps locked rows from holding up the others.
+    FOR one IN SELECT r.*, pgaa.stream_id(t) AS stream FROM pgaa.feed_row AS r
+                 JOIN pgaa.feed_term AS t ON (t.feed, t.number, t.node) = (r.feed, r.number, pgaa.own_digits())
+                WHERE r.is_due AND r.state <> 'sent' ORDER BY pg_catalog.random() LIMIT 5000 LOOP
+        BEGIN
+            is_sent := pgaa.resend_row(pg_catalog.to_regclass(pgaa.present_name(one.relation)), one.key, one.stream, one.may_be_missing,
+                                       one.state = 'deleted');
+        EXCEPTION
+            WHEN lock_not_available THEN is_sent := false; one.id := NULL;
+            WHEN data_exception OR undefined_table THEN is_sent := true;
+        END;
+        UPDATE pgaa.feed_row AS r SET state = CASE WHEN NOT is_sent THEN 'deleted' ELSE 'sent' END
+         WHERE (r.feed, r.number, r.id, r.is_due) = (one.feed, one.number, one.id, true);
+        has_sent := has_sent OR FOUND AND (one.state = 'queued' OR is_sent IS NOT FALSE);
+        EXIT WHEN has_sent AND pg_catalog.clock_timestamp() > pg_catalog.now() + interval '100 ms'
+               OR pg_catalog.clock_timestamp() > pg_catalog.now() + interval '1 s';
+    END LOOP;
+    RETURN has_sent;
+END
+$function$;
