@@ -29,6 +29,15 @@ const COMMENTS: &str =
     "comment on table item is '@row_locks(off)'; comment on column tally.n is '@merge(add)'";
 const KEYED: [(&str, &str); 3] = [("event", "writer"), ("item", "writer"), ("tally", "n")];
 
+/// One of the blocks of SQL on the manual's page.
+fn manual_sql(index: usize) -> Result<&'static str> {
+    let mut blocks = include_str!("../../../../docs/feeds.md")
+        .split("```sql")
+        .skip(1);
+    let block = blocks.nth(index).and_then(|it| it.split("```").next());
+    block.context("the page lacks a block")
+}
+
 #[derive(Debug, Clone, Copy)]
 enum Step {
     Move,
@@ -88,7 +97,7 @@ fn judge(settings: &str, default: std::ops::Range<u64>) -> Result<()> {
         trial.assemble()?;
         let _haproxy = balancer::start_haproxy(balancer::EXAMPLE, host, &trial.members)?;
         trial.subscribe()?;
-        let _reader = start_reader(host, host, &[])?;
+        let _reader = start_reader(host, host, &["--username=reader"])?;
         let is_writing = AtomicBool::new(true);
         thread::scope(|scope| {
             for writer in 0..2 {
@@ -127,7 +136,7 @@ impl Trial<'_> {
         self.await_mesh()?;
         let home = self.home()?;
         home.application_sql(&format!("{TABLES}; {COMMENTS}"))?;
-        home.sql("alter role app replication password 'secret'; create publication everything for all tables")?;
+        home.sql(manual_sql(0)?)?;
         // Its LSNs are then far from those of the others.
         home.sql("select pg_logical_emit_message(false, 'x', ''), pg_switch_wal()")?;
         home.sql("select from pg_create_logical_replication_slot('events', 'test_decoding')")?;
@@ -146,7 +155,7 @@ impl Trial<'_> {
                 host.sql_in("postgres", "create database shop").map(drop)
             })?;
         host.sql(TABLES)?;
-        let create = "create subscription reports connection 'host=127.0.0.1 user=app password=secret dbname=shop' publication everything";
+        let create = &manual_sql(1)?.replace("host=balancer", "host=127.0.0.1");
         self.cluster
             .eventually(RECOVERY_MAX, "it subscribes", |_| {
                 host.sql(create).map(drop)
@@ -287,7 +296,7 @@ impl Trial<'_> {
                 await_successor()?;
                 home.start_postgres()
             }
-            Step::Reconnect => home.sql("select pg_terminate_backend(pid) from pg_stat_replication where usename = 'app'").map(drop),
+            Step::Reconnect => home.sql("select pg_terminate_backend(pid) from pg_stat_replication where usename = 'reader'").map(drop),
             Step::Reinit => {
                 let node = others[0];
                 let table = node.sql("select 'public.event'::regclass::oid")?;

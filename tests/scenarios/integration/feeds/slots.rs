@@ -264,10 +264,12 @@ fn a_consumer_gets_only_what_another_node_has_and_each_contested_row_again() -> 
 }
 
 #[test]
-fn a_forgotten_slot_is_reported_and_fills_no_disk() -> Result<()> {
+fn feeds_that_stand_still_are_reported_and_fill_no_disk() -> Result<()> {
     play_on(2, NOTE, |cluster, all @ [a, b]| {
         a.order(&["config", "set", "slots.budget_mb=64"])?;
         create_slot(cluster, &all)?;
+        a.sql("create subscription feed connection 'host=127.0.0.1 port=1' publication all_of_it with (connect = false)")?;
+        a.sql("alter subscription feed enable")?;
         let fill = "select pg_logical_emit_message(false, 'padding', repeat('x', 40000000))";
         b.sql(fill)?;
         cluster.eventually(RECOVERY_MAX, "status warns", |_| {
@@ -288,6 +290,8 @@ fn a_forgotten_slot_is_reported_and_fills_no_disk() -> Result<()> {
         cluster.eventually(seconds(90), "status names it", |_| {
             a.tells("consumer_behind", "has not been read")
         })?;
+        a.tells("subscription_stopped", "feed keeps failing")?;
+        a.sql("alter subscription feed disable; alter subscription feed set (slot_name = none); drop subscription feed")?;
         b.application_sql("insert into note values (1)")?;
         read(cluster, [a, a], &all, "INSERT 1")?;
         a.sql(DROP)?;
