@@ -14,7 +14,8 @@ const UNLOGGED: &str = "select count(*) from pg_class where relpersistence = 'u'
 
 /// Creates the application's objects on each node, as a superuser who wants its tables unlogged.
 pub fn create_on_each(cluster: &Cluster, statements: &str) -> Result<()> {
-    let all = cluster.all();
+    let mut all = cluster.all();
+    all.retain(|node| node.has_started_postgres());
     await_admin_answer(cluster, &all, "select keeps_unlogged from pgaa.local", "t")?;
     all.iter().try_for_each(|node| {
         node.sql_here(&format!("set role app; {statements}"))
