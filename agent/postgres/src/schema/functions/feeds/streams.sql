@@ -36,7 +36,7 @@ BEGIN
         RETURN;
     ELSIF term.node <> pgaa.own_digits() AND term.node_name IS DISTINCT FROM pgaa.own_name() THEN
         RAISE EXCEPTION 'replication slot "%" is read on the node %', slot, term.node_name
-            USING ERRCODE = 'object_not_in_prerequisite_state', DETAIL = 'Only a consumer that streams can continue on another node.',
+            USING ERRCODE = 'object_not_in_prerequisite_state', DETAIL = 'To continue on another node, a consumer must stream.',
                   HINT = 'Connect to that node by its own address, or use the replication protocol.';
     ELSIF term.node <> pgaa.own_digits() OR EXISTS (SELECT FROM pgaa.feed_slot AS k WHERE k.feed = term.feed AND k.start > term.confirmed) THEN
         PERFORM pgaa.refuse_late_slot(slot);
