@@ -22,8 +22,8 @@ pub struct Consumer {
     pub lag_bytes: u64,
     /// The WAL that the slot retains here.
     pub retained_bytes: u64,
-    /// The part of that which no open transaction accounts for.
-    pub unconfirmed_bytes: u64,
+    /// The part of that which counts against the budget. It leaves out what open transactions retain anyway.
+    pub budgeted_bytes: u64,
     /// Does this node have all changes that the consumer lacks?
     pub can_continue_here: bool,
 }

@@ -20,7 +20,7 @@ fn evaluate(inputs: &Inputs<'_>, consumer: &Consumer) -> Option<SlotEvaluation> 
     Some(wal_guard::evaluate_slot(
         &policy,
         disk,
-        consumer.unconfirmed_bytes,
+        consumer.budgeted_bytes,
         None,
     ))
 }

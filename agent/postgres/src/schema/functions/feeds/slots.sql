@@ -156,7 +156,10 @@ BEGIN
     SELECT pg_catalog.json_build_object(
                'slot', s.name, 'served_by', t.node_name, 'unread_ms', greatest((extract(epoch FROM pg_catalog.now() - t.read_at) * 1000)::int8, 0),
                'lag_bytes', greatest(w.lsn - greatest(p.lsn, s.confirmed), 0), 'retained_bytes', greatest(w.lsn - s.restart, 0),
-               'unconfirmed_bytes', greatest(w.lsn - s.confirmed, 0), 'can_continue_here', coalesce(s.confirmed <= p.lsn, false)
+               -- What the consumer hasn't confirmed, or what a new copy of the slot would release.
+               'budgeted_bytes', greatest(w.lsn - s.confirmed, 0,
+                   (SELECT pgaa.lsn_number(d.restart_lsn) - s.restart FROM pg_catalog.pg_replication_slots AS d WHERE d.slot_name = 'pgaa_deletes')),
+               'can_continue_here', coalesce(s.confirmed <= p.lsn, false)
                    OR t.node = pgaa.own_digits() AND EXISTS (SELECT FROM pgaa.feed_slot AS k WHERE k.feed = s.feed AND k.start <= t.confirmed))
       FROM pgaa.consumer_slots() AS s, pgaa.latest_feed_term(s.feed) AS t,
            LATERAL (SELECT ((pgaa.confirmed_feed_term(s.feed)).cut ->> pgaa.own_digits())::int8) AS p(lsn),
