@@ -125,6 +125,8 @@ pub fn of_witness(report: &StatusReport, durability: &DurabilityPolicy) -> Check
 /// The check that shows a finding.
 fn check_of(finding: &Finding) -> &'static str {
     use FindingCode as Code;
+    let origin = finding.subject.origin.as_ref();
+    let original_code = origin.map_or(&finding.code, |it| &it.code);
     match finding.code.known() {
         Some(Code::PartitionedBySequence | Code::PlainSequence | Code::SequenceEnds) => "sequences",
         Some(
@@ -149,6 +151,8 @@ fn check_of(finding: &Finding) -> &'static str {
         _ if finding.code.starts_with("backup_") => "backups",
         _ if finding.code.starts_with("clock") => "clocks",
         _ if finding.code.starts_with("slot_") => "slots",
+        // A consumer's slot belongs to the mesh, whichever member reports it.
+        _ if original_code.starts_with("consumer_") => "slots",
         _ => "status",
     }
 }

@@ -101,8 +101,12 @@ fn doctor_finds_what_status_does_not_and_its_remedies_work() -> Result<()> {
             );
             line(&found, "conflicts", "public.stock had 12 conflicts")?;
             line(&found, "settings", "'Asia/Tokyo' on c")?;
-            for check in ["unreplicated", "logical_decoding_work_mem", "slots"] {
-                let remedy = &line(&found, check, "")?.command;
+            for (check, words) in [
+                ("unreplicated", ""),
+                ("logical_decoding_work_mem", ""),
+                ("slots", "nobody reads"),
+            ] {
+                let remedy = &line(&found, check, words)?.command;
                 for step in remedy.split("; ") {
                     match step.strip_prefix("pgaa-agent ") {
                         Some(command) => b.order(&command.split(' ').collect::<Vec<_>>())?,
