@@ -16,6 +16,7 @@ const NOTE: &str = "create table note (id int primary key, body text)";
 const CREATE: &str = "select from pg_create_logical_replication_slot('events', 'test_decoding')";
 const DROP: &str = "select pg_drop_replication_slot('events')";
 const COUNT: &str = "select count(*) from pg_replication_slots where slot_name = 'events'";
+const JOINED_LATER: &str = "has joined or was resynchronised after";
 
 fn create_slot(cluster: &Cluster, members: &[&Node]) -> Result<()> {
     members[0].sql("alter role app replication")?;
@@ -111,12 +112,7 @@ fn a_slot_continues_on_each_node_that_has_its_changes() -> Result<()> {
         cluster.eventually(RECOVERY_MAX, "status names it", |_| {
             late.tells("consumer_stale", "events")
         })?;
-        ensure_refused(
-            cluster,
-            late,
-            "0/0",
-            "has joined or was resynchronised after",
-        )?;
+        ensure_refused(cluster, late, "0/0", JOINED_LATER)?;
         ensure_refused(cluster, b, "FFFF/0", "is unknown on this node")?;
         b.refuses(
             "select pg_logical_slot_get_changes('events', null, null)",
@@ -150,12 +146,7 @@ fn a_slot_continues_on_each_node_that_has_its_changes() -> Result<()> {
         a.application_sql("insert into note values (3)")?;
         late.order(&["node", "reinit", late.name()])?;
         was_recreated(cluster, late)?;
-        ensure_refused(
-            cluster,
-            late,
-            "0/0",
-            "has joined or was resynchronised after",
-        )?;
+        ensure_refused(cluster, late, "0/0", JOINED_LATER)?;
         read(
             cluster,
             [a, a],

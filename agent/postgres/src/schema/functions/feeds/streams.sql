@@ -102,7 +102,8 @@ BEGIN
     IF NOT FOUND THEN
         RETURN NULL;
     ELSIF EXISTS (SELECT FROM pgaa.feed AS f WHERE f.id = here.feed AND f.dropped_at IS NOT NULL) THEN
-        RAISE EXCEPTION 'replication slot "%" was dropped on another node', slot USING ERRCODE = 'object_not_in_prerequisite_state';
+        RAISE EXCEPTION 'replication slot "%" was dropped on another node', slot
+            USING ERRCODE = 'object_not_in_prerequisite_state', HINT = 'Set the consumer up again with a new slot and a new initial copy.';
     ELSIF EXISTS (SELECT FROM pgaa.feed AS f WHERE f.name = slot AND f.id <> here.feed AND f.dropped_at IS NULL) THEN
         RAISE EXCEPTION 'two nodes have different replication slots named "%"', slot
             USING ERRCODE = 'cannot_connect_now', DETAIL = 'A consumer that reads the wrong one would skip changes.',
@@ -145,7 +146,8 @@ DECLARE
     step pgaa.feed_step;
 BEGIN
     IF (term.number, term.node) IS DISTINCT FROM (wanted_number, pgaa.own_digits()) THEN
-        RAISE EXCEPTION 'the replication slot was dropped, or is now read on another node' USING ERRCODE = 'cannot_connect_now';
+        RAISE EXCEPTION 'the replication slot was dropped, or is now read on another node'
+            USING ERRCODE = 'cannot_connect_now', HINT = 'Reconnect. If this repeats, give each consumer its own slot.';
     ELSIF pgaa.group_term(term.consumer_group) > term.number THEN
         RAISE EXCEPTION 'the consumer must reconnect, because another slot of its role and publications has moved to this node'
             USING ERRCODE = 'cannot_connect_now';
