@@ -23,6 +23,9 @@ const CHECKED_BATCH_MAX: (usize, usize) = (200_000, 64 << 20);
 /// A refused row keeps its old value, which may make another row collide. After so many rounds, rows are checked one by one.
 const ROUNDS_MAX: usize = 8;
 
+/// The search for a conflicting row misses one that is inserted just after it, or updated during it. The next attempt finds that row.
+const COLLISION_RETRIES_MAX: usize = 3;
+
 /// The changes that violate a deferrable constraint, by their index in the batch.
 type Violations = BTreeMap<usize, Reason>;
 
@@ -122,10 +125,13 @@ fn write_except(batch: &[Change], refused: &Violations) -> Violations {
 }
 
 fn write_alone(change: &Change, checks: bool) {
-    if let Err(error) = attempt_batch(std::slice::from_ref(change), checks) {
+    let mut retries = 0..COLLISION_RETRIES_MAX;
+    while let Err(error) = attempt_batch(std::slice::from_ref(change), checks) {
         raise_unless_refused(&error);
         failure::note_refusal();
-        refuse_change(change, &error);
+        if !retry::is_collision(&error.sqlstate()) || retries.next().is_none() {
+            return refuse_change(change, &error);
+        }
     }
 }
 

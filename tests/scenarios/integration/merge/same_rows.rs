@@ -1,12 +1,14 @@
 //! `@merge(rows)`: rows with one unique value become one row, and leave nothing to decide.
 
 use super::{concurrently, play_with};
+use crate::upkeep::await_row;
 use crate::writes::await_checked;
 use anyhow::{Result, ensure};
 use pgaa_harness::answers::await_admin_answer;
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::load::{Load, Rate};
 use pgaa_harness::node::Node;
+use pgaa_harness::session::Session;
 use std::thread::sleep;
 
 const TAGS: &str = "
@@ -26,12 +28,9 @@ fn post(name: &str) -> String {
 
 fn leaves_nothing_to_decide(cluster: &Cluster, all: [&Node; 3]) -> Result<()> {
     await_checked(cluster, &all)?;
-    await_admin_answer(
-        cluster,
-        &cluster.all(),
-        "select count(*) from pgaa.open_incidents()",
-        "0",
-    )?;
+    let incidents = "select coalesce(json_agg(i)::text || (select json_agg(h) from pgaa.conflict_history as h where error_sqlstate is not null),
+                                     json_agg(i)::text, 'none') from pgaa.open_incidents() as i";
+    await_admin_answer(cluster, &cluster.all(), incidents, "none")?;
     all[0].order(&["verify"]).map(drop)
 }
 
@@ -120,6 +119,37 @@ fn get_or_create_on_all_nodes_loses_no_reference_and_no_increment() -> Result<()
                        from tag full join (select tag, count(*) from post group by 1) as p on p.tag = id where uses is distinct from count";
         await_admin_answer(cluster, &cluster.all(), wrong, "0|t")?;
         leaves_nothing_to_decide(cluster, all)
+    })
+}
+
+#[test]
+fn a_row_is_merged_although_a_client_takes_its_value_after_the_workers_check() -> Result<()> {
+    let pause = "create function pause() returns trigger language plpgsql as
+                     'begin perform pg_advisory_xact_lock_shared(new.name::int8); return new; end';
+                 create trigger pause before insert on tag for each row execute function pause();
+                 alter table tag enable replica trigger pause";
+    play_with(&format!("{TAGS}; {pause}"), |cluster, all @ [a, b, _]| {
+        // The client's row has the lower key, and then the higher one.
+        for (author, receiver, names) in [(b, a, 1..=4), (a, b, 5..=8)] {
+            let (client, last) = (Session::open(receiver)?, *names.end());
+            let post = |name: u32| post(&format!("'{name}'"));
+            for name in names.clone() {
+                client.query(&format!("select pg_advisory_lock({name})"))?;
+            }
+            author.application_sql(&String::from_iter(names.clone().map(post)))?;
+            for name in names {
+                let waits = format!(
+                    "select from pg_locks where locktype = 'advisory' and objid = {name} and not granted"
+                );
+                await_row(cluster, receiver, &waits)?;
+                client.query(&post(name))?;
+                client.query(&format!("select pg_advisory_unlock({name})"))?;
+            }
+            let tags = "select count(*), min(uses), max(uses), (select count(*) / 2 from post join tag on tag.id = tag) from tag";
+            await_admin_answer(cluster, &cluster.all(), tags, &format!("{last}|2|2|{last}"))?;
+            leaves_nothing_to_decide(cluster, all)?;
+        }
+        Ok(())
     })
 }
 
