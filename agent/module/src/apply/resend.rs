@@ -33,21 +33,20 @@ pub extern "C-unwind" fn hash_key(call: Call) -> pg_sys::Datum {
     call.result(hash.map(Into::into))
 }
 
-/// `pgaa.resend_row(relation, key, stream, may_be_missing, was_deleted)`. The row's lock keeps the message in its place among the
+/// `pgaa.resend_row(relation, key, stream, step)`. The row's lock keeps the message in its place among the
 /// row's changes.
 #[pg_guard]
 pub extern "C-unwind" fn resend_row(call: Call) -> pg_sys::Datum {
-    let [stream, may_be_missing, was_deleted] = [2, 3, 4].map(|it| call.value(it).value() as u64);
+    let (stream, step) = (call.value(2).value() as u64, call.text(3).to_bytes());
     let is_sent = with_key(call, |table, key, numbers| {
         let access = Access::by_key(table, key)?;
         let found = find_and_lock(table, || access.clone().find(table, |_| true));
-        let kind = match found {
-            Some(_) if may_be_missing | was_deleted != 0 => Kind::Replace,
-            Some(_) => Kind::Update,
-            None if was_deleted != 0 && access.dirty_versions(table).is_empty() => {
-                return Some(true);
-            }
-            None => Kind::Delete,
+        let found = found.filter(|_| step != b"delete");
+        let kind = match (found, step) {
+            (Some(_), b"update") => Kind::Update,
+            (Some(_), _) => Kind::Replace,
+            (None, b"restore") if access.dirty_versions(table).is_empty() => return Some(true),
+            (None, _) => Kind::Delete,
         };
         let row = found.unwrap_or_else(|| table.form(key, None));
         log_transactional(PREFIX, resent_row::encode(stream, kind, row, numbers));

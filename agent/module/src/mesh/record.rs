@@ -14,6 +14,7 @@ pub struct CommitRecord {
     /// The commit's end and time on its author, if it was replicated.
     pub origin_end: u64,
     pub origin_at: i64,
+    pub local_at: i64,
     /// Has its session set `synchronous_commit = remote_apply`?
     pub awaits_apply: bool,
 }
@@ -88,6 +89,7 @@ impl<'a> Record<'a> {
             end: self.0.EndRecPtr,
             origin_end: if is_here { parsed.origin_lsn } else { 0 },
             origin_at: parsed.origin_timestamp,
+            local_at: parsed.xact_time,
             awaits_apply: parsed.xinfo & pg_sys::XACT_COMPLETION_APPLY_FEEDBACK != 0,
         })
     }

@@ -33,10 +33,22 @@ pub struct Hooks {
     pub send: fn(&mut [u8], u64),
     /// The plug-in is busy with changes that it doesn't send.
     pub on_progress: fn(),
-    /// Must a delete precede the insert of this row?
-    pub needs_delete: fn(Row) -> bool,
+    /// Are the current transaction's changes of this table left out?
+    pub hides_table: fn(&Relation) -> bool,
+    /// Takes a row that a change writes or replaces.
+    pub treatment: fn(Row) -> Treatment,
     /// Takes a logical message. Returns the changes that replace it.
     pub replace_message: for<'a> fn(&CStr, &'a [u8]) -> Option<Changes<'a>>,
+}
+
+/// What the plug-in gets of a row's change.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Treatment {
+    Send,
+    /// A delete precedes an insert.
+    DeleteFirst,
+    /// Only deletes are sent.
+    Withhold,
 }
 
 /// Changes of one row that no heap record has.
@@ -45,6 +57,14 @@ pub struct Changes<'a> {
     pub kinds: &'static [ChangeKind],
     /// From [`Row::flatten`], for the table's definition in the message's transaction.
     pub tuple: &'a [u8],
+}
+
+impl Changes<'_> {
+    pub const NONE: Changes<'static> = Changes {
+        table: pg_sys::Oid::INVALID,
+        kinds: &[],
+        tuple: &[],
+    };
 }
 
 #[derive(Clone, Copy)]
@@ -299,16 +319,27 @@ unsafe extern "C-unwind" fn on_change(
 ) {
     // SAFETY: the change is one of this open table.
     unsafe {
-        let table = Relation::from_ptr(table);
-        if (*change).action == REORDER_BUFFER_CHANGE_INSERT
-            && let Some(new) = (*change).data.tp.newtuple.as_mut()
-        {
+        let (table, hooks) = (Relation::from_ptr(table), current().hooks);
+        if (hooks.hides_table)(table) {
+            return;
+        }
+        let [old, new] = [(*change).data.tp.oldtuple, (*change).data.tp.newtuple].map(|tuple| {
+            let tuple = tuple.as_mut()?;
             #[cfg(any(feature = "pg15", feature = "pg16"))]
-            let new = &mut new.tuple;
-            let row = Row::new(table, new);
-            if (current().hooks.needs_delete)(row) {
-                send_row(context, transaction, row, ChangeKind::Delete, (*change).lsn);
+            let tuple = &mut tuple.tuple;
+            Some(Row::new(table, tuple))
+        });
+        // Only the old row has the value of an unchanged key that is stored out of line.
+        let keyed = new.map(|new| old.filter(|_| new.has_external_values()).unwrap_or(new));
+        let delete = |row| send_row(context, transaction, row, ChangeKind::Delete, (*change).lsn);
+        match keyed.map(|row| (row, (hooks.treatment)(row))) {
+            Some((_, Treatment::Withhold)) => return old.into_iter().for_each(delete),
+            Some((row, Treatment::DeleteFirst))
+                if (*change).action == REORDER_BUFFER_CHANGE_INSERT =>
+            {
+                delete(row);
             }
+            _ => {}
         }
         send_change(context, transaction, table, change);
     }

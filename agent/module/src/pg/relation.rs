@@ -169,6 +169,13 @@ impl Relation {
         unsafe { pg_sys::RelationGetReplicaIndex(self.as_ptr()) }
     }
 
+    /// Has it a primary key, or another index as its replica identity?
+    pub fn has_identity_key(&self) -> bool {
+        // SAFETY: the relation is open, and the first call fills this field.
+        self.identity_index() != Oid::INVALID
+            || unsafe { (*self.as_ptr()).rd_pkindex } != Oid::INVALID
+    }
+
     pub fn blocks(&self) -> u32 {
         let fork = pg_sys::ForkNumber::MAIN_FORKNUM;
         // SAFETY: the relation is open.

@@ -233,6 +233,7 @@ mod tests {
             end,
             origin_end,
             origin_at: origin_end.cast_signed() * 10,
+            local_at: 0,
             awaits_apply: false,
         }
     }

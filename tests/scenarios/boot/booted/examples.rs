@@ -223,7 +223,7 @@ pub fn install_proxies(yard: &Yard, proxy: &Machine, node: &Machine) -> Result<(
 }
 
 /// User-data by `cloud-init render`, with the application's password.
-fn rendered(nodes: usize) -> Result<String> {
+pub fn rendered(nodes: usize) -> Result<String> {
     let mut password = tempfile::NamedTempFile::new()?;
     writeln!(password, "{PASSWORD}")?;
     let mut render = clean(built_agent()?);

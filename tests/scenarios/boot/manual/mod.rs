@@ -4,6 +4,7 @@ mod autoscaling;
 mod backups;
 mod client;
 mod configuration;
+mod feeds;
 mod in_place;
 mod install;
 mod lifetime;

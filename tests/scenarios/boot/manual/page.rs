@@ -66,6 +66,12 @@ impl Section {
         self.blocks("toml").next().context("there is no TOML")
     }
 
+    /// Its blocks of SQL. There must be `N`.
+    pub fn statements<const N: usize>(&self) -> Result<[String; N]> {
+        let blocks = Vec::from_iter(self.blocks("sql"));
+        blocks.try_into().ok().context("the page has other SQL")
+    }
+
     fn blocks(&self, language: &str) -> impl Iterator<Item = String> {
         let opened: Vec<&str> = self.0.split(&format!("```{language}\n")).skip(1).collect();
         opened.into_iter().filter_map(|rest| {

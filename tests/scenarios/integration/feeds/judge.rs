@@ -1,7 +1,7 @@
 //! The judge of feeds: a subscription and `pg_recvlogical` read through HAProxy, while two writers contend for rows and the nodes
 //! fail. Both must end with the mesh's rows, and the subscription must get each event once.
 
-use super::{await_copies, received, replay, start_reader};
+use super::{await_copies, await_tables, received, replay, start_reader, start_subscriber};
 use crate::failover::configure_routing;
 use crate::home::await_home;
 use crate::judge::seeds;
@@ -145,30 +145,13 @@ impl Trial<'_> {
 
     fn subscribe(&self) -> Result<()> {
         let host = self.host;
-        host.amend(
-            "postgresql.conf",
-            "listen_addresses = ''\nwal_retrieve_retry_interval = 1s",
-        )?;
-        host.start_postgres()?;
-        self.cluster
-            .eventually(RECOVERY_MAX, "the subscriber runs", |_| {
-                host.sql_in("postgres", "create database shop").map(drop)
-            })?;
-        host.sql(TABLES)?;
+        start_subscriber(self.cluster, host, TABLES)?;
         let create = &manual_sql(1)?.replace("host=balancer", "host=127.0.0.1");
         self.cluster
             .eventually(RECOVERY_MAX, "it subscribes", |_| {
                 host.sql(create).map(drop)
             })?;
-        self.await_tables()
-    }
-
-    fn await_tables(&self) -> Result<()> {
-        await_row(
-            self.cluster,
-            self.host,
-            "select from pg_subscription_rel having bool_and(srsubstate = 'r')",
-        )
+        await_tables(self.cluster, host)
     }
 
     fn await_mesh(&self) -> Result<()> {
@@ -287,7 +270,7 @@ impl Trial<'_> {
                 host.sql(&create)?;
                 host.sql("alter subscription reports refresh publication")?;
                 home.application_sql(&format!("insert into added_{seed} values (2)"))?;
-                self.await_tables()?;
+                await_tables(self.cluster, host)?;
                 home.application_sql(&format!("insert into added_{seed} values (3)"))?;
                 await_row(cluster, host, &format!("select from added_{seed} having sum(id) = 6"))
             }

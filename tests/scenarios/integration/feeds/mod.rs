@@ -1,9 +1,11 @@
 //! A logical slot belongs to the mesh, and its consumer continues on any node.
 
+mod contested;
 mod judge;
 mod slots;
 
 use crate::RECOVERY_MAX;
+use crate::upkeep::await_row;
 use anyhow::{Context, Result, ensure};
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::node::Node;
@@ -25,6 +27,25 @@ fn start_reader(host: &Node, server: &Node, arguments: &[&str]) -> Result<Daemon
     command.arg(host.file("run").join("events")).args(arguments);
     command.env("PGPASSWORD", "secret");
     Daemon::spawn("pg_recvlogical", &mut command, &host.file("reader.log"))
+}
+
+/// Starts a server outside the mesh, with these tables in the database `shop`.
+fn start_subscriber(cluster: &Cluster, host: &Node, tables: &str) -> Result<()> {
+    host.amend(
+        "postgresql.conf",
+        "listen_addresses = ''\nwal_retrieve_retry_interval = 1s",
+    )?;
+    host.start_postgres()?;
+    cluster.eventually(RECOVERY_MAX, "the subscriber runs", |_| {
+        host.sql_in("postgres", "create database shop").map(drop)
+    })?;
+    host.sql(tables).map(drop)
+}
+
+/// Waits until a subscriber has copied its tables.
+fn await_tables(cluster: &Cluster, host: &Node) -> Result<()> {
+    let are_ready = "select from pg_subscription_rel having bool_and(srsubstate = 'r')";
+    await_row(cluster, host, are_ready)
 }
 
 fn received(host: &Node) -> String {

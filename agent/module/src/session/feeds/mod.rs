@@ -4,6 +4,7 @@
 //! a loop of ours, which returns when the consumer ends the stream.
 
 mod consumer;
+mod filter;
 pub mod functions;
 mod opening;
 mod recorder;
@@ -12,12 +13,12 @@ mod stream;
 
 use super::foreign_origin;
 use crate::mesh::record::Record;
-use crate::mesh::resent_row::{self, ResentRow};
+use crate::mesh::resent_row;
 use crate::mesh::{scope, wal_message};
-use crate::pg::decoder::{Changes, Decoder, Hooks};
+use crate::pg;
+use crate::pg::decoder::{Decoder, Hooks, Treatment};
 use crate::pg::walsender::{self, StreamHooks};
-use crate::pg::{self, Row};
-use opening::Opening;
+use filter::Filter;
 use std::cell::RefCell;
 use std::ffi::CStr;
 use stream::Stream;
@@ -26,7 +27,7 @@ use stream::Stream;
 const LSN_BITS: u32 = 48;
 
 thread_local! {
-    static STREAM: RefCell<Option<(Stream, Opening)>> = const { RefCell::new(None) };
+    static STREAM: RefCell<Option<(Stream, Filter)>> = const { RefCell::new(None) };
 }
 
 /// Call it once in a WAL sender that is not the mesh's.
@@ -43,8 +44,8 @@ pub fn is_consumer(plugin: &CStr) -> bool {
     plugin != c"pglogical_output" && !scope::is_mesh_process()
 }
 
-fn with_stream<T>(work: impl FnOnce(&mut Stream, &mut Opening) -> T) -> Option<T> {
-    STREAM.with_borrow_mut(|it| it.as_mut().map(|(stream, opening)| work(stream, opening)))
+fn with_stream<T>(work: impl FnOnce(&mut Stream, &mut Filter) -> T) -> Option<T> {
+    STREAM.with_borrow_mut(|it| it.as_mut().map(|(stream, filter)| work(stream, filter)))
 }
 
 /// Call it at a consumer's first record. `check_start` refuses a position of the first term. Returns whether it has decoded that
@@ -65,7 +66,7 @@ pub fn serve(decoder: Decoder, check_start: impl FnOnce()) -> bool {
         check_start();
     }
     stream.begin();
-    STREAM.set(Some((stream, opening)));
+    STREAM.set(Some((stream, Filter::new(opening))));
     decoder.run(HOOKS, shift);
     STREAM.take();
     true
@@ -76,49 +77,21 @@ const HOOKS: Hooks = Hooks {
     after_record: |end| with_stream(|stream, _| stream.note_record(end)) == Some(true),
     send: |message, end| _ = with_stream(|stream, _| stream.send(message, end)),
     on_progress: || _ = with_stream(|stream, _| stream.note_work()),
-    needs_delete,
-    replace_message,
+    hides_table: |table| with_stream(|_, filter| filter.hides_table(table)) == Some(true),
+    treatment: |row| with_stream(|_, filter| filter.treatment(row)).unwrap_or(Treatment::Send),
+    replace_message: |prefix, content| {
+        with_stream(|_, filter| filter.replace_message(prefix, content))?
+    },
 };
 
 /// Call it before each record of a consumer is decoded. Returns whether it is decoded at all.
 pub fn admit(decoder: Decoder, record: Record) -> bool {
     let (origin, commit, prefix) = (record.origin(), record.commit(), record.message_prefix());
-    let is_feed = with_stream(|_, opening| {
-        let until = opening.received.get(&origin);
-        decoder.set_skipped(
-            commit
-                .zip(until)
-                .is_some_and(|(it, until)| it.origin_end <= *until),
-        );
-    });
+    let is_feed = with_stream(|_, filter| decoder.set_skipped(filter.skips(commit)));
     // Each node has other origins for the same transactions.
     if origin != 0 && pg::is_sender() && !foreign_origin::may_be_foreign(origin, record.xid()) {
         decoder.hide_origin();
     }
     prefix
         .is_none_or(|it| !wal_message::is_own(it) || is_feed.is_some() && it == resent_row::PREFIX)
-}
-
-fn needs_delete(row: Row) -> bool {
-    let is_doubtful = with_stream(|_, opening| {
-        let keys = opening.doubtful.get(&row.table().oid().to_u32());
-        keys.is_some_and(|it| it.hashes.contains(&resent_row::hash_key(row, &it.columns)))
-    });
-    is_doubtful == Some(true)
-}
-
-fn replace_message<'a>(prefix: &CStr, content: &'a [u8]) -> Option<Changes<'a>> {
-    let ResentRow {
-        stream,
-        key_hash,
-        mut changes,
-    } = (prefix == resent_row::PREFIX).then(|| resent_row::decode(content))??;
-    with_stream(|_, opening| {
-        if stream != opening.stream {
-            changes.kinds = &[];
-        } else if let Some(keys) = opening.doubtful.get_mut(&changes.table.to_u32()) {
-            keys.hashes.remove(&key_hash);
-        }
-        changes
-    })
 }

@@ -16,12 +16,16 @@ pub struct Opening {
     pub is_start_confirmed: bool,
     /// How far the consumer has the transactions of each origin.
     pub received: BTreeMap<u16, u64>,
+    /// The commit time of each late commit that this node has undone, and that of the undo.
+    pub undone: BTreeMap<i64, i64>,
     /// The rows of each table that the consumer may have before they are inserted here.
     pub doubtful: BTreeMap<u32, Keys>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
 pub struct Keys {
+    /// Has the table a unique constraint besides its key?
+    pub may_collide: bool,
     pub columns: Vec<i16>,
     pub hashes: BTreeSet<u64>,
 }
@@ -56,15 +60,20 @@ impl Opening {
             });
         };
         let keys = |line: &Vec<u64>| {
-            let ([table, count], rest) = line.split_first_chunk()?;
+            let ([table, may_collide, count], rest) = line.split_first_chunk()?;
             let (columns, hashes) = rest.split_at_checked(*count as usize)?;
             let keys = Keys {
+                may_collide: *may_collide != 0,
                 columns: columns.iter().map(|it| *it as i16).collect(),
                 hashes: hashes.iter().copied().collect(),
             };
             Some((*table as u32, keys))
         };
-        let origins = rest.iter().take(1).flat_map(|line| line.as_chunks().0);
+        let pairs = |index| {
+            rest.get(index)
+                .into_iter()
+                .flat_map(|line: &Vec<u64>| line.as_chunks().0)
+        };
         Some(Opening {
             term,
             feed: Some(feed.cast_signed()),
@@ -72,10 +81,13 @@ impl Opening {
             start,
             recorded,
             is_start_confirmed: is_start_confirmed != 0,
-            received: origins
+            received: pairs(0)
                 .map(|[origin, until]| (*origin as u16, *until))
                 .collect(),
-            doubtful: rest.iter().skip(1).map(keys).collect::<Option<_>>()?,
+            undone: pairs(1)
+                .map(|[late, undo]| (late.cast_signed(), undo.cast_signed()))
+                .collect(),
+            doubtful: rest.iter().skip(2).map(keys).collect::<Option<_>>()?,
         })
     }
 
@@ -104,7 +116,7 @@ mod tests {
 
     #[test]
     fn an_answer_may_lack_origins_and_keys() {
-        let opening = Opening::parse("2 -7 5 100 120 1\n\n9 2 1 3 -1", 0).unwrap_or_default();
+        let opening = Opening::parse("2 -7 5 100 120 1\n\n\n9 0 2 1 3 -1", 0).unwrap_or_default();
         assert_eq!(
             (opening.feed, opening.start, opening.received.len()),
             (Some(-7), 100, 0)

@@ -67,6 +67,7 @@ CREATE TABLE pgaa.feed_slot (
     node text NOT NULL,
     -- The slot's first position.
     start int8 NOT NULL,
+    has_served boolean NOT NULL DEFAULT false,
     advance_at timestamptz NOT NULL DEFAULT '-infinity'
 );
 
@@ -78,6 +79,9 @@ CREATE TABLE pgaa.contested_row (
     -- May the row exist on one node, and not on another?
     may_be_missing boolean NOT NULL
 );
+
+-- Not replicated: the late commits that this node has undone, while there is a feed. Times are in microseconds since 2000, as in the WAL.
+CREATE TABLE pgaa.undone_commit (committed_us int8 PRIMARY KEY, undone_us int8 NOT NULL);
 
 -- How many other nodes must have received a transaction before a consumer gets it.
 ALTER TABLE pgaa.local ADD feed_copies int4 NOT NULL DEFAULT 0;

@@ -4,10 +4,17 @@
 -- The module replaces both bodies. The first returns the hash by which a sender recognises the key.
 CREATE OR REPLACE FUNCTION pgaa.hash_key(relation oid, key text[]) RETURNS int8 LANGUAGE plpgsql STRICT AS 'BEGIN RETURN NULL; END';
 
--- Writes the present version of a row into the WAL, for the stream of one term. Returns false if it has sent a delete instead, which
--- may overtake an insert. A later call, with `was_deleted`, checks that.
-CREATE OR REPLACE FUNCTION pgaa.resend_row(relation oid, key text[], stream int8, may_be_missing boolean, was_deleted boolean) RETURNS boolean
+-- Writes the present version of a row into the WAL, for the stream of one term. `step` is update, replace or delete. Returns false if
+-- it has sent a delete, which may also overtake an insert. A later call with the step `restore` then sends the row if there is one.
+CREATE OR REPLACE FUNCTION pgaa.resend_row(relation oid, key text[], stream int8, step text) RETURNS boolean
     LANGUAGE plpgsql STRICT AS 'BEGIN RETURN false; END';
+
+-- Can two rows with different keys exclude each other?
+CREATE OR REPLACE FUNCTION pgaa.may_collide(relation oid) RETURNS boolean LANGUAGE plpgsql STABLE AS $function$
+BEGIN
+    RETURN (SELECT pg_catalog.count(*) > 1 FROM pg_catalog.pg_index AS x WHERE x.indrelid = relation AND (x.indisunique OR x.indisexclusion));
+END
+$function$;
 
 CREATE OR REPLACE FUNCTION pgaa.stream_id(term pgaa.feed_term) RETURNS int8 LANGUAGE sql IMMUTABLE RETURN term.feed # term.number::int8;
 
@@ -23,6 +30,31 @@ BEGIN
 END
 $function$;
 
+-- Call it before rows are repaired. A consumer that has read this node and moved on may have them wrong, so its new node resends them.
+CREATE OR REPLACE FUNCTION pgaa.note_repairs(relation text, keys json) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+    PERFORM pgaa.note_contested(pg_catalog.json_agg(pg_catalog.json_build_object('table', relation, 'key', k.key)), true)
+       FROM pg_catalog.json_array_elements(keys) AS k(key);
+    INSERT INTO pgaa.feed_row (feed, number, id, is_due, relation, key, may_be_missing)
+    SELECT t.feed, t.number, pg_catalog.gen_random_uuid(), true, note_repairs.relation, ARRAY(SELECT pg_catalog.json_array_elements_text(k.key)), true
+      FROM pgaa.feed_slot AS s, pgaa.latest_feed_term(s.feed) AS t, pg_catalog.json_array_elements(keys) AS k(key)
+     WHERE s.has_served AND t.node <> pgaa.own_digits();
+END
+$function$;
+
+-- Call it in the transaction that undoes a late commit. A consumer that has neither gets neither's rows without a key.
+CREATE OR REPLACE FUNCTION pgaa.note_undone(logged pgaa.undo_log) RETURNS void LANGUAGE plpgsql AS $function$
+DECLARE
+    epoch_us int8 := extract(epoch FROM timestamptz '2000-01-01 00:00+00') * 1000000;
+BEGIN
+    INSERT INTO pgaa.undone_commit
+    SELECT extract(epoch FROM c.at) * 1000000 - epoch_us, pgaa.applied_commit_us() - epoch_us
+      FROM pgaa.undo_log AS u, pg_catalog.pg_xact_commit_timestamp(u.xmin) AS c(at)
+     WHERE (u.term, u.ticket) = (logged.term, logged.ticket) AND c.at IS NOT NULL AND EXISTS (SELECT FROM pgaa.feed_slot)
+        ON CONFLICT DO NOTHING;
+END
+$function$;
+
 -- A row stays contested while it waits for the row check, or while a slot of this node could still decode its last conflict.
 CREATE OR REPLACE FUNCTION pgaa.expire_contested_rows() RETURNS void LANGUAGE plpgsql AS $function$
 DECLARE
@@ -35,6 +67,7 @@ BEGIN
            AND NOT EXISTS (SELECT FROM pgaa.suspects AS s WHERE s.relation = c.relation AND s.key = c.key)
            AND NOT EXISTS (SELECT FROM pgaa.conflict_inbox AS i WHERE i.suspects IS NOT NULL)
            FOR UPDATE OF c SKIP LOCKED);
+    DELETE FROM pgaa.undone_commit AS u WHERE pg_catalog.age(u.xmin) > horizon;
     DELETE FROM pgaa.feed_row AS r USING pgaa.feed_term AS t
      WHERE (t.feed, t.number, t.node) = (r.feed, r.number, pgaa.own_digits()) AND NOT r.is_due
        AND NOT EXISTS (SELECT FROM pgaa.contested_row AS c WHERE c.id = r.id);
@@ -68,8 +101,8 @@ BEGIN
 END
 $function$;
 
--- The rows that the consumer may have although this node inserts them after `lsn`. Each line has a table, the number of its key's
--- columns, those columns, and the keys' hashes.
+-- The rows that the consumer may have although this node inserts them after `lsn`. Each line has a table, whether its rows may
+-- collide, the number of its key's columns, those columns, and the keys' hashes.
 CREATE OR REPLACE FUNCTION pgaa.doubtful_keys(term pgaa.feed_term, lsn int8) RETURNS SETOF text LANGUAGE plpgsql AS $function$
 DECLARE
     name text;
@@ -77,7 +110,8 @@ BEGIN
     FOR name IN SELECT DISTINCT r.relation FROM pgaa.feed_row AS r WHERE (r.feed, r.number) = (term.feed, term.number) AND r.is_due LOOP
         BEGIN
             RETURN QUERY
-            SELECT pg_catalog.concat_ws(' ', x.indrelid, x.indnkeyatts, pg_catalog.array_to_string(x.indkey[0:x.indnkeyatts - 1], ' '), (
+            SELECT pg_catalog.concat_ws(' ', x.indrelid, pgaa.may_collide(x.indrelid)::int4, x.indnkeyatts,
+                                        pg_catalog.array_to_string(x.indkey[0:x.indnkeyatts - 1], ' '), (
                        SELECT pg_catalog.string_agg(pgaa.hash_key(x.indrelid, r.key)::text, ' ') FROM pgaa.feed_row AS r
                         WHERE (r.feed, r.number, r.relation) = (term.feed, term.number, name) AND r.is_due AND r.may_be_missing
                           AND (r.sent_before IS NULL OR r.sent_before > lsn)))
@@ -95,18 +129,25 @@ CREATE OR REPLACE FUNCTION pgaa.resend_feed_rows() RETURNS boolean
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '10ms' AS $function$
 DECLARE
     one record;
+    target oid;
     is_sent boolean;
     has_sent boolean := false;
 BEGIN
     UPDATE pgaa.feed_row AS r SET sent_before = pgaa.lsn_number(pg_catalog.pg_current_wal_insert_lsn()) FROM pgaa.feed_term AS t
      WHERE (t.feed, t.number, t.node) = (r.feed, r.number, pgaa.own_digits()) AND r.state = 'sent' AND r.sent_before IS NULL;
-    -- The random order keeps locked rows from holding up the others.
+    -- The random order keeps locked rows from holding up the others. If rows may collide, the consumer must delete all before it gets one.
     FOR one IN SELECT r.*, pgaa.stream_id(t) AS stream FROM pgaa.feed_row AS r
                  JOIN pgaa.feed_term AS t ON (t.feed, t.number, t.node) = (r.feed, r.number, pgaa.own_digits())
-                WHERE r.is_due AND r.state <> 'sent' ORDER BY pg_catalog.random() LIMIT 5000 LOOP
+                WHERE r.is_due AND r.state <> 'sent'
+                  AND (r.state = 'queued' OR (r.feed, r.relation) NOT IN (
+                           SELECT q.feed, q.relation FROM pgaa.feed_row AS q WHERE q.is_due AND q.state = 'queued' GROUP BY q.feed, q.relation
+                           HAVING pgaa.may_collide(pg_catalog.to_regclass(pgaa.present_name(q.relation)))))
+                ORDER BY pg_catalog.random() LIMIT 5000 LOOP
         BEGIN
-            is_sent := pgaa.resend_row(pg_catalog.to_regclass(pgaa.present_name(one.relation)), one.key, one.stream, one.may_be_missing,
-                                       one.state = 'deleted');
+            target := pg_catalog.to_regclass(pgaa.present_name(one.relation));
+            is_sent := pgaa.resend_row(target, one.key, one.stream,
+                CASE WHEN one.state = 'deleted' THEN 'restore' WHEN NOT one.may_be_missing THEN 'update'
+                     WHEN pgaa.may_collide(target) THEN 'delete' ELSE 'replace' END);
         EXCEPTION
             WHEN lock_not_available THEN is_sent := false; one.id := NULL;
             WHEN data_exception OR undefined_table THEN is_sent := true;

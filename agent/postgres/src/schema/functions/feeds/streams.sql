@@ -82,7 +82,8 @@ $function$;
 -- 1. the term; unless the slot only copies a table, also the feed, the stream's ID, the LSN to start at, the recorded one, and whether
 --    the start is confirmed;
 -- 2. each origin, and the position up to which the consumer has its transactions;
--- 3. the lines of pgaa.doubtful_keys().
+-- 3. the time of each late commit that this node has undone, and that of its undo;
+-- 4. the lines of pgaa.doubtful_keys().
 CREATE OR REPLACE FUNCTION pgaa.open_feed(slot text, requested int8, consumer_group int8) RETURNS text
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 #variable_conflict use_variable
@@ -130,9 +131,11 @@ BEGIN
     END IF;
     UPDATE pgaa.feed_term AS t SET consumer_group = consumer_group
      WHERE (t.feed, t.number, t.node) = (own.feed, own.number, own.node);
+    UPDATE pgaa.feed_slot AS k SET has_served = true WHERE k.feed = own.feed AND NOT k.has_served;
     RETURN pg_catalog.concat_ws(pg_catalog.chr(10),
         pg_catalog.concat_ws(' ', own.number, own.feed, pgaa.stream_id(own), lsn, own.recorded, (resumed = confirmed)::int4),
         (SELECT coalesce(pg_catalog.string_agg(a.origin || ' ' || (own.cut ->> a.author), ' '), '') FROM pgaa.author_origins() AS a),
+        (SELECT coalesce(pg_catalog.string_agg(u.committed_us || ' ' || u.undone_us, ' '), '') FROM pgaa.undone_commit AS u),
         (SELECT pg_catalog.string_agg(k.line, pg_catalog.chr(10)) FROM pgaa.doubtful_keys(own, lsn) AS k(line)));
 END
 $function$;

@@ -45,6 +45,7 @@ VALUES
     ('feed_slot', 'feed_slot_pkey', NULL, 'PRIMARY KEY (feed)'),
     ('feed_step', 'feed_step_pkey', NULL, 'PRIMARY KEY (feed, number, node, recorded)'),
     ('feed_term', 'feed_term_pkey', NULL, 'PRIMARY KEY (feed, number, node)'),
+    ('undone_commit', 'undone_commit_pkey', NULL, 'PRIMARY KEY (committed_us)'),
     ('drain', 'drain_pkey', NULL, 'PRIMARY KEY (id)'),
     ('stopped_subscription', 'stopped_subscription_pkey', NULL, 'PRIMARY KEY (subscription)'),
     ('stale_slot', 'stale_slot_pkey', NULL, 'PRIMARY KEY (name)'),

@@ -60,7 +60,7 @@ BEGIN
                 || coalesce(pgaa.pick_columns(inverse.new_row, pgaa.counters_in(inverse.target, inverse.new_row, inverse.old_row)), '{}'),
                 coalesce(inserted, inverse.old_row));
     END LOOP;
-    PERFORM pgaa.save_commit(logged.term, logged.ticket);
+    PERFORM pgaa.save_commit(logged.term, logged.ticket), pgaa.note_undone(logged);
 END
 $function$;
 
