@@ -1,6 +1,6 @@
 //! Collisions between sites that are 100 ms apart: what they do to other rows, and how soon they are settled.
 
-use crate::{NEVER, await_true, report};
+use crate::{NEVER, await_true, number_or, report};
 use anyhow::{Result, ensure};
 use pgaa_harness::answers::await_admin_answer;
 use pgaa_harness::cluster::Cluster;
@@ -12,7 +12,6 @@ use std::thread::sleep;
 use std::time::Duration;
 
 const LOAD_TIME: Duration = Duration::from_secs(30);
-const IMPORTED: usize = 10_000;
 
 /// A load whose transactions collide now and then.
 struct Contention {
@@ -74,7 +73,13 @@ pub fn measure() -> Result<()> {
     for load in &LOADS {
         across(&[0, 1, 2], || play(3, |cluster| contend(cluster, load)))?;
     }
-    across(&[0, 1], || play(2, import_twice))
+    Ok(())
+}
+
+/// Two sites import the same `ROWS` unique values during a partition.
+pub fn measure_import() -> Result<()> {
+    let rows = number_or("ROWS", 10_000)?;
+    across(&[0, 1], || play(2, |cluster| import_twice(cluster, rows)))
 }
 
 fn contend(cluster: &Cluster, contention: &Contention) -> Result<()> {
@@ -111,23 +116,23 @@ fn contend(cluster: &Cluster, contention: &Contention) -> Result<()> {
     Ok(())
 }
 
-fn import_twice(cluster: &Cluster) -> Result<()> {
+fn import_twice(cluster: &Cluster, rows: u32) -> Result<()> {
     cluster.await_assembly(NEVER)?;
     cluster.change_schema("create table thing (id bigserial primary key, sku int unique)")?;
     let [a, b] = cluster.each()?;
     cluster.net.isolate(a.name())?;
     for node in [a, b] {
         node.application_sql(&format!(
-            "insert into thing (sku) select generate_series(1, {IMPORTED})"
+            "insert into thing (sku) select generate_series(1, {rows})"
         ))?;
     }
     cluster.net.heal()?;
     await_true(b, "exists (select from pgaa.conflict_history)")?;
     let took = time_until_equal(cluster)?;
     report(
-        &format!("{IMPORTED} collisions are settled after"),
+        &format!("{rows} collisions are settled after"),
         &format!("{took:.1} s"),
-        "60 s",
+        "10 s",
     );
     Ok(())
 }

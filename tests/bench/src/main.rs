@@ -5,6 +5,7 @@
 //! passed: machines differ.
 
 mod cold;
+mod commands;
 mod conflicts;
 mod copies;
 mod cpu;
@@ -18,6 +19,7 @@ mod large_join;
 mod locks;
 mod merge;
 mod migration;
+mod mode;
 mod order;
 mod overhead;
 mod pause;
@@ -42,6 +44,7 @@ use anyhow::{Context, Result, bail, ensure};
 use pgaa_base::clock::Clocks;
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::node::Node;
+use pgaa_harness::row_locks::with_row_locks;
 use pgaa_harness::scenario::play;
 use pgaa_harness::stale::be_alone;
 use std::process::ExitCode;
@@ -54,7 +57,7 @@ const NEVER: Duration = Duration::from_secs(120);
 type Measure = fn() -> Result<()>;
 
 /// What can be measured alone. `join` stands for [`JOIN_PARTS`].
-const PARTS: [(&str, Measure); 34] = [
+const PARTS: [(&str, Measure); 37] = [
     ("far", large_join::far),
     ("large", large_join::large),
     ("restore", restore::measure),
@@ -69,6 +72,9 @@ const PARTS: [(&str, Measure); 34] = [
     ("verify", verify::compare),
     ("repair", repair::measure),
     ("conflicts", conflicts::measure),
+    ("collisions", conflicts::measure_import),
+    ("commands", commands::measure),
+    ("mode", mode::measure),
     ("keyless", keyless::measure),
     ("copies", copies::measure),
     ("standby", standby::compare),
@@ -95,6 +101,9 @@ const PARTS: [(&str, Measure); 34] = [
 
 /// Each takes up to an hour.
 const ON_REQUEST: [&str; 4] = ["faults", "scale", "soak", "twin"];
+
+/// These provoke conflicts on a whole network, or turn the row locks on themselves. All others run with the locks, as by default.
+const WITH_CONFLICTS: [&str; 3] = ["conflicts", "keyless", "locks"];
 
 const JOIN_PARTS: [&str; 4] = ["admission", "copy", "pause", "crossed"];
 
@@ -124,7 +133,11 @@ fn measure() -> Result<()> {
     let mut failed = Vec::new();
     for (name, measure) in PARTS.into_iter().filter(|(name, _)| is_chosen(name)) {
         println!("== {name}");
-        match seconds_of(measure) {
+        let run = || match WITH_CONFLICTS.contains(&name) {
+            true => measure(),
+            false => with_row_locks(measure),
+        };
+        match seconds_of(run) {
             Ok(seconds) => println!("{name} took {seconds:.0} s"),
             Err(error) => {
                 eprintln!("{error:#}");

@@ -11,7 +11,8 @@ use std::thread::sleep;
 use std::time::Duration;
 
 /// The beginnings of the titles of the server's processes, and what they are.
-const KINDS: [(&str, &str); 8] = [
+const KINDS: [(&str, &str); 9] = [
+    ("postgres: pgaa lock worker", "lock workers"),
     ("postgres: pgaa prefetcher", "prefetchers"),
     ("postgres: pgaa receiver", "receivers"),
     ("postgres: walsender", "WAL senders"),

@@ -1,22 +1,27 @@
-//! Repairing a million missing rows, against inserting and replicating them. `ROWS` asks for another number.
+//! Repairing a million missing rows, against inserting and replicating them. `ROWS` asks for another number, and
+//! `COMMIT_ROWS` for smaller commits than one of all rows.
 
 use crate::{NEVER, number_or, report};
 use anyhow::{Context, Result, ensure};
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::node::Node;
 use pgaa_harness::scenario::play;
+use pgaa_harness::session::Session;
 
 /// Measures and reports.
 pub fn measure() -> Result<()> {
     let rows = number_or("ROWS", 1_000_000)?;
+    let step = number_or("COMMIT_ROWS", rows)?;
     play(3, |cluster| {
         let [a, _, c] = cluster.each()?;
         cluster.await_assembly(NEVER)?;
         cluster.change_schema("create table bulk (id int primary key, note text)")?;
         let clocks = pgaa_base::clock::Clocks::start();
         let began = clocks.mono();
-        a.application_sql(&format!(
-            "insert into bulk select i, md5(i::text) from generate_series(1, {rows}) as i"
+        Session::open(a)?.for_long_statements().query(&format!(
+            "do $$ begin for low in 1..{rows} by {step} loop
+                 insert into bulk select i, md5(i::text) from generate_series(low, least(low + {step} - 1, {rows})) as i; commit;
+             end loop; end $$"
         ))?;
         a.ask_within(600, &["wait", "--for=converged", "--timeout=10m"])?;
         let replicated = clocks.mono().since(began);
@@ -35,7 +40,7 @@ pub fn measure() -> Result<()> {
             "none",
         );
         report("repairing them", &format!("{repaired:.1?}"), "none");
-        report("repairing / replicating", &format!("{ratio:.1}"), "4");
+        report("repairing / replicating", &format!("{ratio:.1}"), "2");
         for node in cluster.nodes() {
             report(
                 &format!("peak memory of the agent of {}", node.name()),

@@ -9,6 +9,8 @@ use pgaa_harness::node::Node;
 use pgaa_harness::scenario::play_unstarted;
 use std::time::Duration;
 
+/// The agents slow down when their node has been idle for some seconds.
+const SETTLING: Duration = Duration::from_secs(10);
 const REST: Duration = Duration::from_secs(20);
 
 /// Each node writes so many rows at a time.
@@ -37,6 +39,7 @@ pub fn measure() -> Result<()> {
                 .boot(&members)
                 .and_then(|()| await_mesh(cluster, &members))
         })?;
+        std::thread::sleep(SETTLING);
         report_rest(&members, REST)?;
         timed("a migration, and writes on all", &|| {
             members[0]

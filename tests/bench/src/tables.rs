@@ -27,7 +27,7 @@ const SETTLING: Duration = Duration::from_secs(90);
 /// One round of autovacuum.
 const REST: Duration = Duration::from_secs(60);
 
-const SETTINGS: &str = "shared_buffers = 256MB\n";
+pub const SETTINGS: &str = "shared_buffers = 256MB\n";
 
 const MIGRATION: &str =
     "alter table t0 add amount int not null default 0; create index on t0 (amount);
@@ -165,6 +165,10 @@ fn compare_join(cluster: &Cluster, members: &[&Node], joiner: &Node) -> Result<(
     let booted = seconds_of(|| cluster.boot(&[joiner]))?;
     let (joined, longest) = await_join(source, joiner)?;
     let ours = booted + joined.as_secs_f64();
+    source.sql_in(
+        "postgres",
+        "alter database postgres set pgaa.replicate_schema = off",
+    )?;
     source.sql_in("postgres", "create database control owner app")?;
     let control = seconds_of(|| {
         let dump = source.file("control.dump");

@@ -157,8 +157,14 @@ fn while_busy(node: &Node, work: impl FnOnce() -> Result<()>) -> Result<()> {
             .map(drop)
     })?;
     let _limit = Limit::processor(node, 50)?;
-    // Patroni's nodes have no agent.
-    node.agent_pid().map_or(Ok(()), raise_priority)?;
+    let is_service = |pid: &&str| {
+        let name = std::fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
+        ["pgaa-agent", "patroni", "etcd"].contains(&name.trim())
+    };
+    let pids = node.pids()?;
+    pids.split_whitespace()
+        .filter(is_service)
+        .try_for_each(raise_priority)?;
     thread::scope(|scope| {
         for reader in readers {
             scope.spawn(move || reader.for_long_statements().query(REPORT));
@@ -167,9 +173,9 @@ fn while_busy(node: &Node, work: impl FnOnce() -> Result<()>) -> Result<()> {
     })
 }
 
-/// The agent weighs as much as all readers together, as `CPUWeight` in its unit makes it.
-fn raise_priority(agent: u32) -> Result<()> {
-    for thread in std::fs::read_dir(format!("/proc/{agent}/task"))? {
+/// A service weighs as much as all readers together, as `CPUWeight` in the agent's unit makes it.
+fn raise_priority(pid: &str) -> Result<()> {
+    for thread in std::fs::read_dir(format!("/proc/{pid}/task"))? {
         // It may have ended.
         let _ = call(
             "renice",

@@ -18,15 +18,16 @@ pub fn install() -> Result<String> {
     Ok(format!("{environment}/bin/patroni"))
 }
 
-/// Both programs keep their files on the node's disks.
+/// Both programs keep their files on the node's disks, and each gets an agent's share of the processors.
 pub fn start(program: &str, node: &Node, members: &[&Node]) -> Result<[Daemon; 2]> {
     let at = |node: &Node, port: u16| format!("{}:{port}", node.address());
     let peers: Vec<_> = members
         .iter()
         .map(|it| format!("{}=http://{}", it.name(), at(it, 2380)))
         .collect();
-    let mut etcd = as_server_in(node.namespace(), "etcd");
+    let mut etcd = as_server_in(node.namespace(), "setsid");
     etcd.args([
+        "etcd",
         "--name",
         node.name(),
         "--initial-cluster",
@@ -62,10 +63,11 @@ pub fn start(program: &str, node: &Node, members: &[&Node]) -> Result<[Daemon; 2
         },
     });
     server_file(&node.file("patroni.yml"), &settings.to_string(), 0o644)?;
-    let mut patroni = as_server_in(node.namespace(), program);
-    patroni.arg(node.file("patroni.yml"));
+    let mut patroni = as_server_in(node.namespace(), "setsid");
+    patroni.arg(program).arg(node.file("patroni.yml"));
     Ok([
-        Daemon::spawn("etcd", &mut etcd, &node.file("etcd.log"))?,
-        Daemon::spawn("patroni", &mut patroni, &node.file("agent.log"))?,
+        Daemon::spawn("etcd", &mut etcd, &node.file("etcd.log"))?.with_share_of_a_service()?,
+        Daemon::spawn("patroni", &mut patroni, &node.file("agent.log"))?
+            .with_share_of_a_service()?,
     ])
 }
