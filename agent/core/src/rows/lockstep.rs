@@ -60,24 +60,27 @@ impl<G: Ord + Copy, Q: Clone, A> Queue<G, Q, A> {
     async fn send<F: Future<Output = Answer<Vec<A>>>>(&self, call: impl Fn(G, Vec<Q>) -> F) {
         let groups = std::mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner));
         let call = &call;
-        let send_group = |(group, mut waiting): (G, Vec<Waiting<Q, A>>)| async move {
-            while !waiting.is_empty() {
-                let (questions, senders): (Vec<Q>, Vec<_>) = next_batch(&mut waiting)
+        let send_batch = |group: G, batch: Vec<Waiting<Q, A>>| async move {
+            let (questions, senders): (Vec<Q>, Vec<_>) = batch
+                .into_iter()
+                .map(|(question, _, sender)| (question, sender))
+                .unzip();
+            match call(group, questions).await {
+                Ok(answers) => senders
                     .into_iter()
-                    .map(|(question, _, sender)| (question, sender))
-                    .unzip();
-                match call(group, questions).await {
-                    Ok(answers) => senders
-                        .into_iter()
-                        .zip(answers)
-                        .for_each(|(sender, answer)| drop(sender.send(Ok(answer)))),
-                    Err(failure) => senders
-                        .into_iter()
-                        .for_each(|sender| drop(sender.send(Err(failure.clone())))),
-                }
+                    .zip(answers)
+                    .for_each(|(sender, answer)| drop(sender.send(Ok(answer)))),
+                Err(failure) => senders
+                    .into_iter()
+                    .for_each(|sender| drop(sender.send(Err(failure.clone())))),
             }
         };
-        let calls: Vec<_> = groups.into_iter().map(send_group).collect();
+        let mut calls = Vec::new();
+        for (group, mut waiting) in groups {
+            while !waiting.is_empty() {
+                calls.push(send_batch(group, next_batch(&mut waiting)));
+            }
+        }
         join_all(calls).await;
     }
 }

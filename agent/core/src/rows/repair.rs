@@ -9,7 +9,7 @@ use super::lockstep::Lockstep;
 use super::rule::RowResolution;
 use super::{ANY_VERSION, LARGE_ORDER_MAX, ORDER_MAX, ReadTime, RowState, Version};
 use crate::deadline::Patience;
-use crate::verify::Key;
+use crate::verify::{Key, split_into_batches};
 use futures_util::future::{join_all, try_join_all};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,13 +41,12 @@ impl DivergentRow {
     }
 }
 
-/// Has every node repair what is wrong there.
-pub(super) async fn repair_all<H: Rows>(
+/// Has every node repair what is wrong there. Returns each repair with its node's index and its outcome.
+async fn order_batch<H: Rows>(
     host: &H,
     table: &str,
     wrong: &[DivergentRow],
-    round: &mut CheckedTable,
-) -> Result<(), ComparisonFailure> {
+) -> Result<Vec<(usize, Repair, RepairOutcome)>, ComparisonFailure> {
     let values = fetch_winners(host, table, wrong).await?;
     let keys = wrong.iter().map(|one| one.key.clone());
     let (large, keys): (Vec<Key>, Vec<Key>) = keys.partition(|key| {
@@ -65,26 +64,40 @@ pub(super) async fn repair_all<H: Rows>(
         let repairs = repairs_for_node(wrong, &values, index, host.patience());
         async move {
             let done = if repairs.is_empty() {
-                Ok(Vec::new())
+                None
             } else {
-                host.repair(*node, table, &repairs).await
+                host.repair(*node, table, &repairs).await.ok()
             };
-            (repairs, done)
+            // A node that did not answer may have repaired some, so all are checked again.
+            let done = done
+                .filter(|done| done.len() == repairs.len())
+                .unwrap_or_else(|| vec![RepairOutcome::Raced; repairs.len()]);
+            let pairs = repairs.into_iter().zip(done);
+            pairs.map(move |(repair, outcome)| (index, repair, outcome))
         }
     });
+    Ok(join_all(orders).await.into_iter().flatten().collect())
+}
+
+/// Repairs the rows in concurrent batches, and then resolves the collisions of all.
+pub(super) async fn repair_all<H: Rows>(
+    host: &H,
+    table: &str,
+    wrong: &[DivergentRow],
+    round: &mut CheckedTable,
+) -> Result<(), ComparisonFailure> {
+    let keys = Vec::from_iter(wrong.iter().map(|one| one.key.clone()));
+    let (mut rest, mut orders) = (wrong, Vec::new());
+    for batch in split_into_batches(&keys) {
+        let rows = rest.split_off(..batch.len()).unwrap_or_default();
+        orders.push(order_batch(host, table, rows));
+    }
+    let done: Result<Vec<_>, _> = join_all(orders).await.into_iter().collect();
+    let done = done?;
     let mut outcomes: BTreeMap<&Key, Vec<(usize, &Repair, RepairOutcome)>> = BTreeMap::new();
-    let done = join_all(orders).await;
-    for (index, (repairs, done)) in done.iter().enumerate() {
-        // A node that did not answer may have repaired some, so all are checked again.
-        let lost = |_| RepairOutcome::Raced;
-        let done: Vec<RepairOutcome> = match done {
-            Ok(done) if done.len() == repairs.len() => done.clone(),
-            Ok(_) | Err(_) => repairs.iter().map(lost).collect(),
-        };
-        for (repair, outcome) in repairs.iter().zip(done) {
-            let list = outcomes.entry(&repair.key).or_default();
-            list.push((index, repair, outcome));
-        }
+    for (index, repair, outcome) in done.iter().flatten() {
+        let list = outcomes.entry(&repair.key).or_default();
+        list.push((*index, repair, outcome.clone()));
     }
     let mut collisions = Vec::new();
     for one in wrong {

@@ -45,8 +45,7 @@ type KnownQueries = BTreeMap<String, (String, Queries)>;
 /// The maximum number of cached tables.
 const KNOWN_MAX: usize = 32;
 
-/// The maximum number of keys in one statement. It is limited because PostgreSQL finds an element of a `text[]` by reading all elements
-/// before it.
+/// The maximum number of keys in one statement.
 pub(super) const KEYS_AT_ONCE: usize = 500;
 
 /// The name under which large objects are compared.

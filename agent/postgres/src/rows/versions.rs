@@ -317,7 +317,10 @@ async fn own_deletes(
     keys: &[Key],
     others: &[(usize, Key)],
 ) -> Result<BTreeMap<usize, OwnDelete>, SqlError> {
-    let sql = sql!("own_deletes_of");
+    let (any, sql) = (sql!("has_queued_rows"), sql!("own_deletes_of"));
+    if !scalar::<bool>(any.name, &session.row(&any, &[&table]).await?)? {
+        return Ok(BTreeMap::new());
+    }
     let others = others.iter().map(|(place, key)| (*place, key));
     let (places, keys): (Vec<usize>, Vec<&Key>) = keys.iter().enumerate().chain(others).unzip();
     let mut found: BTreeMap<usize, OwnDelete> = BTreeMap::new();

@@ -10,7 +10,8 @@ use super::repair::{DivergentRow, repair_all};
 use super::rule::{Reason, RowResolution, from_healthy_node, resolve_by_node, resolve_row};
 use crate::verify::{KEYS_MAX, Key, TABLES_AT_ONCE, split_into_batches};
 use futures_util::future::try_join_all;
-use reading::read_with_few_deletes;
+use reading::{BATCHES_AT_ONCE, read_with_few_deletes};
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter::Peekable;
 
@@ -216,7 +217,7 @@ impl TableCheck<'_> {
         }
     }
 
-    /// A repair expires some seconds after its reading, so each batch is read and repaired before the next one.
+    /// A repair expires some seconds after its reading, so a few batches are read and repaired before the next ones.
     async fn settle_batches<H: Rows>(
         &mut self,
         host: &H,
@@ -227,9 +228,14 @@ impl TableCheck<'_> {
             round,
             unlike,
         } = self;
-        let keys: Vec<Key> = unlike.keys().cloned().collect();
-        for batch in split_into_batches(&keys) {
-            let wrong = confirm_differences(host, table, unlike, (batch, repair), round).await?;
+        // The newest row decides a collision, which settles the others too. This order also keeps a commit's rows together.
+        let newest = |key: &Key| unlike.get(key)?.iter().filter_map(|it| it.row?.stamp).max();
+        let mut keys: Vec<Key> = unlike.keys().cloned().collect();
+        keys.sort_by_cached_key(|key| Reverse(newest(key)));
+        let (mut batches, mut at_once) = (split_into_batches(&keys), 1);
+        while !batches.is_empty() {
+            let some = Vec::from_iter(batches.drain(..at_once.min(batches.len()))).concat();
+            let wrong = confirm_differences(host, table, unlike, (&some, repair), round).await?;
             let is_doubtful = |it: &DivergentRow| {
                 matches!(
                     it.resolution,
@@ -244,6 +250,10 @@ impl TableCheck<'_> {
                 true => repair_all(host, table, &wrong, round).await?,
                 false => round.open.extend(wrong.into_iter().map(|one| one.key)),
             }
+            at_once = match !batches.is_empty() && host.take_congestion() {
+                true => at_once.div_ceil(2),
+                false => BATCHES_AT_ONCE.min(at_once * 2),
+            };
         }
         Ok(())
     }

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 /// The number of batches that are read concurrently. For each batch a node reads its own deletes from the WAL, and
 /// concurrent batches share one reading.
-const BATCHES_AT_ONCE: usize = 4;
+pub(super) const BATCHES_AT_ONCE: usize = 4;
 
 /// The time and the result of each node's reading.
 type RowReading = (Vec<ReadTime>, Vec<RowState>);

@@ -15,7 +15,6 @@ WITH refused AS MATERIALIZED (
 ), asked AS MATERIALIZED (
     SELECT k.place, pg_catalog.md5(k.key::text || 'false')::uuid AS digest
       FROM pg_catalog.jsonb_array_elements($2::text::jsonb) WITH ORDINALITY AS k(key, place)
-     WHERE (SELECT true FROM pgaa.suspects AS q WHERE q.relation = $1 ORDER BY q.digest LIMIT 1) OR EXISTS (TABLE refused)
 ), found AS (
     SELECT a.place, s.deleted_at, s.ordered_at, s.skipped_at, s.named_by = 'schema' AND s.skipped_at IS NULL AS dropped
       FROM asked AS a

@@ -240,19 +240,23 @@
                pg_catalog.format('(%s)', pg_catalog.format(a.read, y.value))), ', '
                ORDER BY k.place) AS canonical,
            pg_catalog.array_agg(a.attname::text ORDER BY k.place) AS names,
+           -- A subscript would read all elements before its own.
+           pg_catalog.format('ROWS FROM (%s) WITH ORDINALITY AS w(%s, i)', pg_catalog.string_agg(pg_catalog.format(
+               'pg_catalog.unnest(ARRAY(SELECT u.v FROM pg_catalog.unnest($1::text[]) WITH ORDINALITY AS u(v, n) WHERE u.n %% %s = %s))',
+               x.indnkeyatts, k.place % x.indnkeyatts), ', ' ORDER BY k.place),
+               pg_catalog.string_agg(pg_catalog.concat('v', k.place), ', ' ORDER BY k.place)) AS asked,
            pg_catalog.max(x.indnkeyatts) AS width
       FROM it
       JOIN pg_catalog.pg_index AS x ON x.indexrelid = it.key
      CROSS JOIN LATERAL pg_catalog.unnest(x.indkey) WITH ORDINALITY AS k(attnum, place)
       JOIN columns AS a ON a.attrelid = x.indrelid AND a.attnum = k.attnum
-     CROSS JOIN LATERAL (SELECT pg_catalog.format('($1::text[])[%s + w.i * %s]', k.place,
-                                    x.indnkeyatts) AS value, pg_catalog.concat('pgaa_key_', k.place) AS name) AS y
+     CROSS JOIN LATERAL (SELECT pg_catalog.concat('w.v', k.place) AS value, pg_catalog.concat('pgaa_key_', k.place) AS name) AS y
      WHERE k.place <= x.indnkeyatts
 ), parts AS (
     SELECT it.oid, r.by_module, it.name, it.owner, code.of_users, code.replaces, ruled.so AS ruled, cols.list, cols.shape, cols.shown, uniques.same,
            coalesce(uniques.deferrable, false) AS deferrable,
            pk.list AS key, pk.compared, pk.texts, pk.names AS key_names, pk.begins, pk.canonical,
-           pk.keyed, pk.given, pk.named_list, pk.named_keys, pk.hashed, pk.has_spellings, w.asked, n.named,
+           pk.keyed, pk.given, pk.named_list, pk.named_keys, pk.hashed, pk.has_spellings, pk.asked, n.named,
            pg_catalog.format('%s, ONLY %s WHERE %s', n.named, it.name, pk.is_named) AS found,
            r.texts AS values, r.bytes, r.named_texts, r.names, r.repaired, r.listed, r.sets, r.list AS columns,
            pg_catalog.format('($1::text[] IS NULL OR (%s) > (%s)) '
@@ -262,9 +266,7 @@
            pg_catalog.format('pg_catalog.to_regclass(%L)::oid = %L::oid', it.name, it.oid)
                || CASE WHEN code.of_users THEN '' ELSE ' AND EXISTS (SELECT FROM stamp)' END AS due
       FROM it, code, cols, pk, parts_of_row AS r, uniques, ruled,
-           LATERAL (SELECT pg_catalog.format('pg_catalog.generate_series(0, '
-               'coalesce(pg_catalog.array_length($1::text[], 1), 0) / %s - 1) AS w(i)', pk.width)) AS w(asked),
-           LATERAL (SELECT pg_catalog.format('(SELECT w.i AS pgaa_place, %s FROM %s OFFSET 0) AS pgaa_asked', pk.named, w.asked)) AS n(named)
+           LATERAL (SELECT pg_catalog.format('(SELECT w.i AS pgaa_place, %s FROM %s OFFSET 0) AS pgaa_asked', pk.named, pk.asked)) AS n(named)
      WHERE pk.width IS NOT NULL
 ), held AS (
     -- The row to be repaired, if it still is what was seen.
@@ -294,7 +296,7 @@
            'pg_catalog.hash_record_extended(ROW(%s), 1) FROM %s',
            p.named_keys, p.list, p.list, p.found)),
        (5, '{text[],int8,int8,int8,int8,int8}', pg_catalog.format('SELECT y.k, y.a, y.b, y.x, '
-           '(extract(epoch FROM (y.s).timestamp) * 1000000)::int8, (y.s).roident::int8 FROM ('
+           '(pg_catalog.date_part(''epoch'', (y.s).timestamp) * 1000000)::int8, (y.s).roident::int8 FROM ('
            'SELECT ARRAY[%s] AS k, pg_catalog.hash_record_extended(ROW(%s), 0) AS a, '
            'pg_catalog.hash_record_extended(ROW(%s), 1) AS b, xmin::text::int8 AS x, '
            'pg_catalog.pg_xact_commit_timestamp_origin(xmin) AS s '
