@@ -40,7 +40,9 @@ const RETRIES_MAX: u32 = 20;
 pub async fn run(node: Arc<ClusterContext>, mut hints: mpsc::Receiver<NodeId>) {
     let mut periodic = node.clocks.ticker(PERIOD);
     // The first tick is due at once: after a start everybody is asked.
-    let mut running: JoinSet<(NodeId, bool)> = JoinSet::new();
+    let mut running: JoinSet<((NodeId, SocketAddr), bool)> = JoinSet::new();
+    // Each target has one exchange at a time, so a slow one gets several changes together. True if another one must follow.
+    let mut under_way: BTreeMap<(NodeId, SocketAddr), bool> = BTreeMap::new();
     let mut failures: BTreeMap<NodeId, u32> = BTreeMap::new();
     let mut first = true;
     loop {
@@ -66,18 +68,26 @@ pub async fn run(node: Arc<ClusterContext>, mut hints: mpsc::Receiver<NodeId>) {
                 all.extend(removed_nodes(&node));
                 all
             }
-            Some(Ok((peer, done))) = running.join_next(), if !running.is_empty() => {
-                let again = count_failures(&mut failures, peer, done);
-                let targets = again.then(|| address_of(&node, peer)).flatten();
-                targets.into_iter().collect()
+            Some(Ok((target, done))) = running.join_next(), if !running.is_empty() => {
+                let again = count_failures(&mut failures, target.0, done);
+                let retried = again.then(|| address_of(&node, target.0)).flatten();
+                let is_due = under_way.remove(&target) == Some(true) && retried != Some(target);
+                retried.into_iter().chain(is_due.then_some(target)).collect()
             }
         };
-        for (peer, address) in targets {
+        for target @ (peer, address) in targets {
+            if *under_way
+                .entry(target)
+                .and_modify(|it| *it = true)
+                .or_default()
+            {
+                continue;
+            }
             let pause = failures.get(&peer).map_or(Duration::ZERO, |_| RETRY);
             let node = Arc::clone(&node);
             running.spawn(async move {
                 tokio::time::sleep(pause).await;
-                (peer, exchange_rosters(node, peer, address).await)
+                (target, exchange_rosters(node, peer, address).await)
             });
         }
     }

@@ -68,6 +68,8 @@ pub struct Reconciler {
     /// When roles were published and applied last.
     roles_carried: Option<Mono>,
     idle: IdleTimer,
+    /// How long the last observation took.
+    observing_time: Duration,
 }
 
 impl Reconciler {
@@ -104,6 +106,7 @@ impl Reconciler {
             had_module: false,
             roles_carried: None,
             idle: IdleTimer::default(),
+            observing_time: Duration::ZERO,
         }
     }
 
@@ -122,8 +125,13 @@ impl Reconciler {
             };
             self.systemd.ready();
             self.systemd.watchdog();
+            // Each member's news wakes the loop. On an overloaded machine it must leave time for the work that it awaits.
+            let woken = async {
+                sleep(self.observing_time.min(IDLE_INTERVAL)).await;
+                node.cluster.changed.notified().await;
+            };
             tokio::select! {
-                () = node.cluster.changed.notified() => {}
+                () = woken => {}
                 () = self.await_next_run(pause) => {}
             }
         }
@@ -140,7 +148,9 @@ impl Reconciler {
 
     /// One turn. Returns how long the next may wait when nothing wakes it.
     async fn run_once(&mut self) -> Duration {
+        let began = self.node.clocks.mono();
         let mut observation = self.observer.observe(&self.node).await;
+        self.observing_time = self.node.clocks.mono().since(began);
         if blocked::keep_last_report(&self.node, &observation.observed) {
             return IDLE_INTERVAL;
         }

@@ -4,6 +4,7 @@ use super::error::SqlError;
 use super::purpose::Purpose;
 use super::session::{Params, ServerAddress, Session, Sql, scalar, sql};
 use parking_lot::Mutex;
+use pgaa_base::clock::Clocks;
 use pgaa_base::config::Settings;
 use pgaa_core::policy::ConflictResolution;
 use pgaa_core::time::Mono;
@@ -23,6 +24,10 @@ const SPARE_MAX: usize = 4;
 /// Periodic tasks wake together, and even on a busy machine they are all done within this time. Another session would
 /// cost at least 3 MB for as long as they meet.
 const RETURN_WAIT: Duration = Duration::from_millis(100);
+
+/// On an overloaded machine each new session slows all others down. So the wait grows with the time that the last one took to open.
+const WAIT_PER_OPENING: u32 = 10;
+const RETURN_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Connects when it is first used.
 pub(crate) struct Pool {
@@ -51,8 +56,9 @@ struct IdleSessions {
     /// Each with whether it was used since then.
     sessions: Vec<(bool, Arc<Session>)>,
     since: Mono,
-    /// The purpose of each session that is in use.
+    /// The purpose of each session that is in use, or being opened.
     taken: Vec<Purpose>,
+    last_opening: Duration,
 }
 
 impl Pool {
@@ -109,16 +115,25 @@ impl Pool {
 
     /// Takes an idle session, or opens one. Work that changes a session's settings needs [`Pool::open`] instead.
     pub(crate) async fn take(&self, purpose: Purpose) -> Result<PooledSession, SqlError> {
-        let session = match tokio::time::timeout(RETURN_WAIT, self.await_idle(purpose)).await {
-            Ok(Some(session)) => session,
-            Ok(None) | Err(_) => Arc::new(self.open(purpose).await?),
-        };
+        let wait = self.idle.lock().last_opening * WAIT_PER_OPENING;
+        let wait = wait.clamp(RETURN_WAIT, RETURN_WAIT_MAX);
+        let idle = tokio::time::timeout(wait, self.await_idle(purpose)).await;
         self.idle.lock().taken.push(purpose);
-        Ok(PooledSession {
-            session,
+        let loan = Loan {
+            purpose,
             idle: Arc::clone(&self.idle),
             returned: Arc::clone(&self.returned),
-        })
+        };
+        let session = match idle {
+            Ok(Some(session)) => session,
+            Ok(None) | Err(_) => {
+                let clocks = Clocks::start();
+                let opened = self.open(purpose).await;
+                self.idle.lock().last_opening = clocks.mono().since(Mono(0));
+                Arc::new(opened?)
+            }
+        };
+        Ok(PooledSession { session, loan })
     }
 
     /// Returns `None` if no session is worth waiting for.
@@ -174,8 +189,24 @@ impl Pool {
 /// which rolls back whatever it has left unfinished.
 pub(crate) struct PooledSession {
     session: Arc<Session>,
+    loan: Loan,
+}
+
+/// An entry of [`IdleSessions::taken`]. Its end wakes those who wait for a session.
+struct Loan {
+    purpose: Purpose,
     idle: Arc<Mutex<IdleSessions>>,
     returned: Arc<Notify>,
+}
+
+impl Drop for Loan {
+    fn drop(&mut self) {
+        let taken = &mut self.idle.lock().taken;
+        if let Some(index) = taken.iter().position(|it| *it == self.purpose) {
+            taken.swap_remove(index);
+        }
+        self.returned.notify_waiters();
+    }
 }
 
 impl Deref for PooledSession {
@@ -188,19 +219,13 @@ impl Deref for PooledSession {
 
 impl Drop for PooledSession {
     fn drop(&mut self) {
-        let IdleSessions {
-            sessions, taken, ..
-        } = &mut *self.idle.lock();
-        if let Some(index) = taken.iter().position(|it| *it == self.purpose()) {
-            taken.swap_remove(index);
-        }
+        let sessions = &mut self.loan.idle.lock().sessions;
         let spares = sessions
             .iter()
             .filter(|(_, it)| it.purpose() == self.purpose());
         if self.is_reusable() && spares.count() < SPARE_MAX {
             sessions.push((true, Arc::clone(&self.session)));
         }
-        self.returned.notify_waiters();
     }
 }
 
