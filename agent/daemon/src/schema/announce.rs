@@ -14,9 +14,11 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-/// The interval between two checks for a commit. It is shortest just after one, when a migration's next is likely.
-const POLL_MIN: Duration = Duration::from_millis(1);
-const POLL_MAX: Duration = Duration::from_millis(20);
+/// The interval between two checks for a commit.
+const POLL: Duration = Duration::from_millis(20);
+
+/// A migration's next commit is likely within this time, so the server waits for it.
+const NEXT_COMMIT: Duration = Duration::from_millis(100);
 
 /// How long the answers are awaited before the members are asked again.
 const ROUND: Duration = Duration::from_secs(4);
@@ -29,25 +31,25 @@ pub(super) async fn announce_commits(
     node: &Arc<SchemaContext>,
     mut held: watch::Receiver<Option<Term>>,
 ) -> anyhow::Result<Infallible> {
-    let mut pause = POLL_MIN;
+    let mut patience = NEXT_COMMIT;
     loop {
         let Some(term) = *held.borrow_and_update() else {
             held.changed().await?;
-            pause = POLL_MIN;
+            patience = NEXT_COMMIT;
             continue;
         };
-        if let Some((ticket, announcement)) = node.postgres.ddl.unannounced_commit(term).await? {
-            pause = if timeout(ROUND, store_on_majority(node, announcement)).await == Ok(true) {
-                node.postgres.ddl.note_announced(ticket).await?;
-                POLL_MIN
-            } else {
-                explain_wait(node).await?;
-                sleep(RETRY).await;
-                POLL_MIN
-            };
+        let found = node.postgres.ddl.unannounced_commit(term, patience).await?;
+        patience = found.map_or(Duration::ZERO, |_| NEXT_COMMIT);
+        let Some((ticket, announcement)) = found else {
+            sleep(POLL).await;
+            continue;
+        };
+        if timeout(ROUND, store_on_majority(node, announcement)).await == Ok(true) {
+            node.postgres.ddl.note_announced(ticket).await?;
+        } else {
+            explain_wait(node).await?;
+            sleep(RETRY).await;
         }
-        sleep(pause).await;
-        pause = pause.mul_f32(1.125).min(POLL_MAX);
     }
 }
 

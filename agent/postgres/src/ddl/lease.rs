@@ -6,10 +6,11 @@ use super::Ddl;
 use crate::OWN_SET;
 use crate::client::error::SqlError;
 use crate::client::purpose::Purpose;
-use crate::client::session::{Session, column, scalar, sql};
+use crate::client::session::{Session, column, sql};
 use pgaa_core::ids::{NodeId, Ordinal};
 use pgaa_core::schema::lease::{Announcement, Term};
 use std::collections::BTreeMap;
+use std::time::Duration;
 use tokio_postgres::types::Json;
 
 /// The lease's state in the database.
@@ -97,19 +98,24 @@ impl Ddl {
         Ok(())
     }
 
-    /// The ticket of a transaction that waits to commit under the lease `term`, and what a majority must store for it.
+    /// The ticket of a transaction that waits to commit under the lease `term`, and what a majority must store for it. Waits for one
+    /// for up to `patience`.
     pub async fn unannounced_commit(
         &self,
         term: Term,
+        patience: Duration,
     ) -> Result<Option<(i64, Announcement)>, SqlError> {
-        let session = self.pool.take(Purpose::Lease).await?;
-        let sql = sql!("schema_commit_requested");
-        let Some(ticket) = scalar(sql.name, &session.row(&sql, &[]).await?)? else {
+        let (session, sql) = (
+            self.pool.pooled(Purpose::Lease),
+            sql!("schema_commit_await"),
+        );
+        let Some(row) = session
+            .optional_row(&sql, &[&patience.as_secs_f64()])
+            .await?
+        else {
             return Ok(None);
         };
-        // Read after the ticket, so that it covers all transactions that have one up to that.
-        let sql = sql!("schema_commit_describe");
-        let row = session.row(&sql, &[]).await?;
+        let ticket = column(sql.name, &row, "ticket")?;
         let announcement = Announcement {
             term,
             change: column::<i64>(sql.name, &row, "change")?.unsigned_abs(),

@@ -45,3 +45,25 @@ BEGIN
         HINT = 'Run the transaction again.';
 END
 $function$;
+
+-- The agent's side of that wait. Returns the ticket of a commit that is to be announced, the number of this node's newest change, and
+-- whether several transactions use the lease. Those two are read after the ticket, so they cover all transactions up to it.
+CREATE OR REPLACE FUNCTION pgaa.await_schema_commit(patience interval) RETURNS TABLE (ticket int8, change int8, is_concurrent boolean)
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+    deadline timestamptz := pg_catalog.clock_timestamp() + patience;
+BEGIN
+    LOOP
+        SELECT r.last_value INTO ticket FROM pgaa.schema_commits_requested AS r, pgaa.schema_commits_announced AS a WHERE r.last_value > a.last_value;
+        EXIT WHEN FOUND OR pg_catalog.clock_timestamp() >= deadline;
+        PERFORM pg_catalog.pg_sleep(0.001);
+    END LOOP;
+    IF ticket IS NOT NULL THEN
+        RETURN QUERY
+        SELECT ticket, coalesce(pg_catalog.pg_sequence_last_value('pgaa.schema_change_number'), 0), pg_catalog.count(*) > 1
+          FROM pg_catalog.pg_locks AS l
+         WHERE l.relation = 'pgaa.schema_lease_use'::regclass AND l.mode = 'RowExclusiveLock' AND l.granted
+           AND l.database = (SELECT d.oid FROM pg_catalog.pg_database AS d WHERE d.datname = pg_catalog.current_database());
+    END IF;
+END
+$function$;
