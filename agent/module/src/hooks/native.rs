@@ -49,6 +49,7 @@ fn function_by_name(name: &[u8]) -> Option<Function> {
         b"serve_locks" => crate::locks::pipe::serve_locks,
         b"lock_state" => crate::locks::report::lock_state,
         b"advance_counter" => crate::locks::sequences::advance_counter,
+        b"sequence_state" => crate::locks::sequences::sequence_state,
         b"slot_label" => feeds::functions::slot_label,
         b"label_slot" => feeds::functions::label_slot,
         b"scan_commits" => feeds::functions::scan_commits,

@@ -40,6 +40,16 @@ pub fn constant(type_oid: Oid, value: Datum) -> *mut pg_sys::Expr {
     }
 }
 
+/// A sequence's `last_value`, `log_cnt` and `is_called`.
+pub fn read_state(sequence: &Relation) -> [i64; 3] {
+    let mut scan = Scan::all(sequence);
+    let row = scan.next_row();
+    [1, 2, 3].map(|number| {
+        row.and_then(|it| it.datum(number))
+            .map_or(0, |it| it.value() as i64)
+    })
+}
+
 /// The state of a sequence. One process at a time has it, while others may draw values.
 pub struct Counter {
     sequence: OpenRelation,
@@ -61,12 +71,7 @@ impl Counter {
 
     /// The next value that it would give. At its end that lies beyond the limits.
     pub fn next(&self) -> i128 {
-        let mut scan = Scan::all(&self.sequence);
-        let row = scan.next_row();
-        let column = |number| {
-            row.and_then(|it| it.datum(number))
-                .map_or(0, |it| it.value() as i64)
-        };
+        let [last, _, is_called] = read_state(&self.sequence);
         let Definition {
             increment,
             min,
@@ -74,7 +79,7 @@ impl Counter {
             is_cycle,
             ..
         } = self.limits;
-        let next = i128::from(column(1)) + if column(3) == 0 { 0 } else { increment.into() };
+        let next = i128::from(last) + if is_called == 0 { 0 } else { increment.into() };
         match next {
             _ if is_cycle && next > max.into() => min.into(),
             _ if is_cycle && next < min.into() => max.into(),

@@ -18,6 +18,9 @@ use tokio::time::sleep;
 /// The interval between two checks whether transactions have ended.
 const WRITERS_PERIOD: Duration = Duration::from_millis(50);
 
+/// How long a node waits for the divider before it asks the members again, which makes each read all its sequences.
+const DIVISION_WAIT: Duration = Duration::from_secs(10);
+
 /// Returns when the server enforces this agent's `[writes]`.
 pub(super) async fn apply_settings(node: &FailoverContext) {
     if node.settings.policy.is_witness {
@@ -115,10 +118,15 @@ async fn take_own_ranges(node: &FailoverContext, release: &Release) -> anyhow::R
             .await?;
         home.divide_sequences().await?;
     }
-    ensure!(
-        home.has_divided_sequences().await?,
-        "it has yet to get its own range of the sequences"
+    let (why, began) = (
+        "it has yet to get its own range of the sequences",
+        node.clocks.mono(),
     );
+    while !home.has_divided_sequences().await? {
+        ensure!(node.clocks.mono().since(began) < DIVISION_WAIT, why);
+        node.home_lease.update_change(|it| it.why = why.to_owned());
+        sleep(WRITERS_PERIOD).await;
+    }
     Ok(home.align_stepped_sequences().await?)
 }
 

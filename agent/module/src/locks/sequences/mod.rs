@@ -8,11 +8,11 @@ pub mod numbering;
 use super::shared::{Moves, own_slot, shared, wake_worker};
 use super::worker;
 use crate::pg::sequence::{self, Counter};
-use crate::pg::{self, Call, identities};
+use crate::pg::{self, Call, OpenRelation, identities};
 use numbering::Numbering;
 use pgaa_locks::{Block, Need, SequenceId};
 use pgrx::pg_sys::{self, Datum, Oid};
-use pgrx::{PgSqlErrorCode, ereport, pg_guard};
+use pgrx::{IntoDatum, PgSqlErrorCode, ereport, pg_guard};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::SeqCst;
@@ -161,4 +161,16 @@ fn ask_worker(need: Need) -> Option<(Block, u64)> {
         }
         pg::await_latch(CHECK_MS, pg_sys::PG_WAIT_EXTENSION);
     }
+}
+
+/// `pgaa.sequence_state(sequence)`
+#[pg_guard]
+pub extern "C-unwind" fn sequence_state(call: Call) -> Datum {
+    pg::require_superuser();
+    let open = |oid| OpenRelation::if_exists(oid, pg_sys::AccessShareLock);
+    let found = call.oid(0).and_then(open);
+    let state = found
+        .filter(|it| sequence::definition(it.oid()).is_some())
+        .map(|it| sequence::read_state(&it).to_vec());
+    call.result(state.into_datum())
 }

@@ -75,7 +75,9 @@ END
 $function$;
 
 -- Gives each node a range of these sequences, unless another node has finished that. One that can't have ranges stays plain.
-CREATE OR REPLACE FUNCTION pgaa.divide_sequences(sequences oid[]) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+CREATE OR REPLACE FUNCTION pgaa.divide_sequences(sequences oid[]) RETURNS void
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET jit = off
+AS $function$
 DECLARE
     one oid;
 BEGIN

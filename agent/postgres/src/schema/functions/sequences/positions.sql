@@ -81,22 +81,32 @@ BEGIN
 END
 $function$;
 
+-- A sequence's last_value, log_cnt and is_called; NULL if it was dropped meanwhile. It keeps no lock: there may be thousands of
+-- sequences. The module replaces this body, which plans a query for each.
+CREATE OR REPLACE FUNCTION pgaa.sequence_state(sequence oid) RETURNS int8[] LANGUAGE plpgsql STRICT AS $function$
+DECLARE
+    state int8[];
+BEGIN
+    EXECUTE pg_catalog.format('SELECT ARRAY[s.last_value, s.log_cnt, s.is_called::int4] FROM %s AS s', sequence::regclass) INTO state;
+    RAISE EXCEPTION 'unlocked' USING ERRCODE = 'PGAA1';
+EXCEPTION WHEN undefined_table OR invalid_schema_name OR syntax_error OR SQLSTATE 'PGAA1' THEN
+    RETURN state;
+END
+$function$;
+
 -- This node's position; NULL if the sequence was dropped meanwhile. With `ahead` it includes the values that nextval() may still give
--- without a WAL record. It keeps no lock: there may be thousands of sequences.
+-- without a WAL record.
 CREATE OR REPLACE FUNCTION pgaa.own_position(own pg_catalog.pg_sequence, node int8, ahead boolean) RETURNS pgaa.sequence_position
     LANGUAGE plpgsql AS $function$
 DECLARE
-    state record;
-    given numeric;
+    state int8[] := pgaa.sequence_state(own.seqrelid);
+    is_called boolean := state[3] = 1;
+    given numeric := state[1] + own.seqincrement::numeric * CASE WHEN NOT is_called THEN -1 WHEN ahead THEN state[2] ELSE 0 END;
 BEGIN
-    EXECUTE pg_catalog.format('SELECT s.last_value, s.log_cnt, s.is_called FROM %s AS s', own.seqrelid::regclass) INTO state;
-    RAISE EXCEPTION 'unlocked' USING ERRCODE = 'PGAA1';
-EXCEPTION
-WHEN undefined_table OR invalid_schema_name OR syntax_error THEN
-    RETURN NULL;
-WHEN SQLSTATE 'PGAA1' THEN
-    given := state.last_value + own.seqincrement::numeric * CASE WHEN NOT state.is_called THEN -1 WHEN ahead THEN state.log_cnt ELSE 0 END;
-    RETURN ROW(own.seqrelid, node, own.seqmin, own.seqmax, CASE WHEN state.is_called THEN state.last_value END,
+    IF state IS NULL THEN
+        RETURN NULL;
+    END IF;
+    RETURN ROW(own.seqrelid, node, own.seqmin, own.seqmax, CASE WHEN is_called THEN state[1] END,
                greatest(least(given, 9223372036854775807), -9223372036854775807)::int8, true);
 END
 $function$;
@@ -158,8 +168,9 @@ $function$;
 -- The sequences that could have blocks or ranges, and have neither: they are older than the mesh, or it has had one writer.
 CREATE OR REPLACE FUNCTION pgaa.undivided_sequences() RETURNS SETOF oid LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
 SELECT s.seqrelid FROM pgaa.user_sequences() AS s
- WHERE NOT pgaa.shares_sequences() AND NOT EXISTS (SELECT FROM pgaa.shared_sequence AS h WHERE h.sequence = s.seqrelid::int8)
-   AND CASE WHEN (SELECT pgaa.takes_blocks()) THEN pgaa.is_shareable(s)
+ WHERE NOT pgaa.shares_sequences()
+   AND CASE WHEN s.seqrelid::int8 IN (SELECT h.sequence FROM pgaa.shared_sequence AS h) THEN false
+            WHEN (SELECT pgaa.takes_blocks()) THEN pgaa.is_shareable(s)
             WHEN s.seqmin = 1 AND s.seqincrement BETWEEN 1 AND 127 AND NOT s.seqcycle AND NOT pgaa.is_range(s.seqmin, s.seqmax)
             THEN s.seqmax >= pgaa.width_of(s.seqrelid) * 127 - 1 END
    AND NOT EXISTS (SELECT FROM pg_catalog.pg_depend AS d JOIN pg_catalog.pg_extension AS e ON e.oid = d.refobjid
