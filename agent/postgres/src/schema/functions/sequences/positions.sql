@@ -87,7 +87,7 @@ CREATE OR REPLACE FUNCTION pgaa.sequence_state(sequence oid) RETURNS int8[] LANG
 DECLARE
     state int8[];
 BEGIN
-    EXECUTE pg_catalog.format('SELECT ARRAY[s.last_value, s.log_cnt, s.is_called::int4] FROM %s AS s', sequence::regclass) INTO state;
+    EXECUTE pg_catalog.format('SELECT ARRAY[s.last_value, s.log_cnt, CASE WHEN s.is_called THEN 1 ELSE 0 END] FROM %s AS s', sequence::regclass) INTO state;
     RAISE EXCEPTION 'unlocked' USING ERRCODE = 'PGAA1';
 EXCEPTION WHEN undefined_table OR invalid_schema_name OR syntax_error OR SQLSTATE 'PGAA1' THEN
     RETURN state;
