@@ -42,7 +42,7 @@ pub async fn run(node: Arc<ClusterContext>, mut hints: mpsc::Receiver<NodeId>) {
     // The first tick is due at once: after a start everybody is asked.
     let mut running: JoinSet<((NodeId, SocketAddr), bool)> = JoinSet::new();
     // Each target has one exchange at a time, so a slow one gets several changes together. True if another one must follow.
-    let mut under_way: BTreeMap<(NodeId, SocketAddr), bool> = BTreeMap::new();
+    let mut in_flight: BTreeMap<(NodeId, SocketAddr), bool> = BTreeMap::new();
     let mut failures: BTreeMap<NodeId, u32> = BTreeMap::new();
     let mut first = true;
     loop {
@@ -71,12 +71,12 @@ pub async fn run(node: Arc<ClusterContext>, mut hints: mpsc::Receiver<NodeId>) {
             Some(Ok((target, done))) = running.join_next(), if !running.is_empty() => {
                 let again = count_failures(&mut failures, target.0, done);
                 let retried = again.then(|| address_of(&node, target.0)).flatten();
-                let is_due = under_way.remove(&target) == Some(true) && retried != Some(target);
+                let is_due = in_flight.remove(&target) == Some(true) && retried != Some(target);
                 retried.into_iter().chain(is_due.then_some(target)).collect()
             }
         };
         for target @ (peer, address) in targets {
-            if *under_way
+            if *in_flight
                 .entry(target)
                 .and_modify(|it| *it = true)
                 .or_default()

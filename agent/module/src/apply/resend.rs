@@ -40,8 +40,8 @@ pub extern "C-unwind" fn resend_row(call: Call) -> pg_sys::Datum {
     let (stream, step) = (call.value(2).value() as u64, call.text(3).to_bytes());
     let is_sent = with_key(call, |table, key, numbers| {
         let access = Access::by_key(table, key)?;
-        let found = find_and_lock(table, || access.clone().find(table, |_| true));
-        let found = found.filter(|_| step != b"delete");
+        let find = || find_and_lock(table, || access.clone().find(table, |_| true));
+        let found = (step != b"delete").then(find).flatten();
         let kind = match (found, step) {
             (Some(_), b"update") => Kind::Update,
             (Some(_), _) => Kind::Replace,

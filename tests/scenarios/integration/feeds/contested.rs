@@ -108,11 +108,16 @@ fn a_backlog_with_collisions_breaks_no_constraint_of_the_subscriber() -> Result<
         it.await_rows(&[it.host], "person", "(1,one) (2,taken) (4,early) (5,late)")?;
         it.pause()?;
         cluster.net.heal()?;
-        let expected = "(1,one) (2,taken) (4,early) (6,late)";
-        it.await_rows(&all, "person", expected)?;
+        it.await_rows(&all, "person", "(1,one) (2,taken) (4,early) (6,late)")?;
         await_checked(cluster, &all)?;
+        // A row that stays locked must not keep the others from the subscriber.
+        let reader = Session::open(b)?;
+        reader.query("begin; select from person where id = 4 for update")?;
         it.resume_on(b)?;
         it.catch_up(b, "moved")?;
+        it.await_rows(&[it.host], "person", "(1,one) (2,taken) (6,late)")?;
+        reader.query("commit")?;
+        let expected = "(1,one) (2,taken) (4,early) (6,late)";
         it.await_rows(&[it.host], "person", expected)?;
         it.ensure_no_error()
     })

@@ -42,7 +42,7 @@ BEGIN
 END
 $function$;
 
--- Call it in the transaction that undoes a late commit. A consumer that has neither gets neither's rows without a key.
+-- Call it in the transaction that undoes a late commit. The sender then leaves the rows without a key out of both.
 CREATE OR REPLACE FUNCTION pgaa.note_undone(logged pgaa.undo_log) RETURNS void LANGUAGE plpgsql AS $function$
 DECLARE
     epoch_us int8 := extract(epoch FROM timestamptz '2000-01-01 00:00+00') * 1000000;
