@@ -6,7 +6,7 @@ use crate::mesh::wal_message::log_transactional;
 use crate::pg::{self, Call};
 use crate::rows::scan::{Access, find_and_lock};
 use crate::rows::{Table, Values, shape};
-use pgrx::{pg_guard, pg_sys};
+use pgrx::{IntoDatum, pg_guard, pg_sys};
 
 /// Works on the table and the key that the first two arguments name. `None` if the table has another key by now.
 fn with_key<T>(call: Call, work: impl FnOnce(&Table, &Values, &[i16]) -> Option<T>) -> Option<T> {
@@ -28,9 +28,24 @@ fn with_key<T>(call: Call, work: impl FnOnce(&Table, &Values, &[i16]) -> Option<
 #[pg_guard]
 pub extern "C-unwind" fn hash_key(call: Call) -> pg_sys::Datum {
     let hash = with_key(call, |table, key, numbers| {
-        Some(resent_row::hash_key(table.form(key, None), numbers))
+        let row = table.form(key, None);
+        Some(resent_row::hash_key(numbers, |_| row))
     });
     call.result(hash.map(Into::into))
+}
+
+/// `pgaa.withholding_message(relation, key)`
+#[pg_guard]
+pub extern "C-unwind" fn withholding_message(call: Call) -> pg_sys::Datum {
+    let message = with_key(call, |table, key, numbers| {
+        Some(resent_row::encode(
+            0,
+            Kind::Withhold,
+            (table.form(key, None), numbers),
+            None,
+        ))
+    });
+    call.result(message.into_datum())
 }
 
 /// `pgaa.resend_row(relation, key, stream, step)`. The row's lock keeps the message in its place among the
@@ -41,15 +56,16 @@ pub extern "C-unwind" fn resend_row(call: Call) -> pg_sys::Datum {
     let is_sent = with_key(call, |table, key, numbers| {
         let access = Access::by_key(table, key)?;
         let find = || find_and_lock(table, || access.clone().find(table, |_| true));
-        let found = (step != b"delete").then(find).flatten();
+        let found = (step != b"withhold").then(find).flatten();
         let kind = match (found, step) {
             (Some(_), b"update") => Kind::Update,
             (Some(_), _) => Kind::Replace,
+            (None, b"withhold") => Kind::Withhold,
             (None, b"restore") if access.dirty_versions(table).is_empty() => return Some(true),
             (None, _) => Kind::Delete,
         };
-        let row = found.unwrap_or_else(|| table.form(key, None));
-        log_transactional(PREFIX, resent_row::encode(stream, kind, row, numbers));
+        let key = (table.form(key, None), numbers);
+        log_transactional(PREFIX, resent_row::encode(stream, kind, key, found));
         Some(found.is_some())
     });
     is_sent.unwrap_or(true).into()

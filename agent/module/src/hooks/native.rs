@@ -55,6 +55,7 @@ fn function_by_name(name: &[u8]) -> Option<Function> {
         b"scan_commits" => feeds::functions::scan_commits,
         b"last_commit_end" => feeds::functions::last_commit_end,
         b"hash_key" => crate::apply::resend::hash_key,
+        b"withholding_message" => crate::apply::resend::withholding_message,
         b"resend_row" => crate::apply::resend::resend_row,
         b"has_gap" => crate::apply::continuity::has_gap,
         b"flush_wal" => crate::session::position::flush_wal,

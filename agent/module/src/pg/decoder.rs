@@ -35,36 +35,30 @@ pub struct Hooks {
     pub on_progress: fn(),
     /// Are the current transaction's changes of this table left out?
     pub hides_table: fn(&Relation) -> bool,
-    /// Takes a row that a change writes or replaces.
-    pub treatment: fn(Row) -> Treatment,
+    /// The deletes that precede the next change of this table.
+    pub deletes_before: fn(&Relation) -> Vec<Changes>,
+    /// Takes an insert or an update: the old row if the WAL has it, the new one, and whether it is an insert.
+    pub treatment: fn(Option<Row>, Row, bool) -> Treatment,
     /// Takes a logical message. Returns the changes that replace it.
-    pub replace_message: for<'a> fn(&CStr, &'a [u8]) -> Option<Changes<'a>>,
+    pub replace_message: fn(&CStr, &[u8]) -> Option<Vec<Changes>>,
 }
 
 /// What the plug-in gets of a row's change.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Treatment {
     Send,
-    /// A delete precedes an insert.
+    /// A delete of the new key precedes the change.
     DeleteFirst,
     /// Only deletes are sent.
     Withhold,
 }
 
 /// Changes of one row that no heap record has.
-pub struct Changes<'a> {
+pub struct Changes {
     pub table: pg_sys::Oid,
     pub kinds: &'static [ChangeKind],
-    /// From [`Row::flatten`], for the table's definition in the message's transaction.
-    pub tuple: &'a [u8],
-}
-
-impl Changes<'_> {
-    pub const NONE: Changes<'static> = Changes {
-        table: pg_sys::Oid::INVALID,
-        kinds: &[],
-        tuple: &[],
-    };
+    /// From [`Row::flatten`], for the table's definition in the current transaction.
+    pub tuple: Vec<u8>,
 }
 
 #[derive(Clone, Copy)]
@@ -323,23 +317,20 @@ unsafe extern "C-unwind" fn on_change(
         if (hooks.hides_table)(table) {
             return;
         }
+        let deletes = (hooks.deletes_before)(table);
+        send_changes(context, transaction, &deletes, (*change).lsn);
         let [old, new] = [(*change).data.tp.oldtuple, (*change).data.tp.newtuple].map(|tuple| {
             let tuple = tuple.as_mut()?;
             #[cfg(any(feature = "pg15", feature = "pg16"))]
             let tuple = &mut tuple.tuple;
             Some(Row::new(table, tuple))
         });
-        // Only the old row has the value of an unchanged key that is stored out of line.
-        let keyed = new.map(|new| old.filter(|_| new.has_external_values()).unwrap_or(new));
+        let is_insert = (*change).action == REORDER_BUFFER_CHANGE_INSERT;
         let delete = |row| send_row(context, transaction, row, ChangeKind::Delete, (*change).lsn);
-        match keyed.map(|row| (row, (hooks.treatment)(row))) {
-            Some((_, Treatment::Withhold)) => return old.into_iter().for_each(delete),
-            Some((row, Treatment::DeleteFirst))
-                if (*change).action == REORDER_BUFFER_CHANGE_INSERT =>
-            {
-                delete(row);
-            }
-            _ => {}
+        match new.map(|new| (hooks.treatment)(old, new, is_insert)) {
+            Some(Treatment::Withhold) => return old.into_iter().for_each(delete),
+            Some(Treatment::DeleteFirst) => new.into_iter().for_each(delete),
+            Some(Treatment::Send) | None => {}
         }
         send_change(context, transaction, table, change);
     }
@@ -443,27 +434,20 @@ unsafe extern "C-unwind" fn on_message(
 unsafe fn send_changes(
     context: *mut LogicalDecodingContext,
     transaction: *mut ReorderBufferTXN,
-    changes: &Changes,
+    all: &[Changes],
     position: u64,
 ) {
-    let opened = (!changes.kinds.is_empty()).then(|| OpenRelation::cached(changes.table));
-    let Some(table) = opened.flatten() else {
-        return;
-    };
-    let mut aligned = vec![0_u64; changes.tuple.len().div_ceil(8)];
-    // SAFETY: the copy has room for the tuple, which is one of this table.
-    unsafe {
-        let start = aligned.as_mut_ptr().cast::<u8>();
-        start.copy_from(changes.tuple.as_ptr(), changes.tuple.len());
-        let mut tuple = pg_sys::HeapTupleData {
-            t_len: changes.tuple.len() as u32,
-            t_data: start.cast(),
-            t_tableOid: changes.table,
-            ..Default::default()
+    for changes in all {
+        let Some(table) = OpenRelation::cached(changes.table) else {
+            continue;
         };
-        let row = Row::new(&table, &raw mut tuple);
-        for kind in changes.kinds {
-            send_row(context, transaction, row, *kind, position);
+        // SAFETY: the tuple is one of this table.
+        unsafe {
+            Row::with_flat(&table, &changes.tuple, |row| {
+                for kind in changes.kinds {
+                    send_row(context, transaction, row, *kind, position);
+                }
+            });
         }
     }
 }

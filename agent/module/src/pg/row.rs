@@ -95,6 +95,60 @@ impl<'a> Row<'a> {
         }
     }
 
+    /// Works on a row from [`Row::flatten`].
+    ///
+    /// # Safety
+    ///
+    /// Each of its values that is not null must have the type of this table's column.
+    pub unsafe fn with_flat<T>(table: &Relation, bytes: &[u8], work: impl FnOnce(Row) -> T) -> T {
+        let mut aligned = vec![0_u64; bytes.len().div_ceil(8)];
+        // SAFETY: the copy has room for the tuple, and outlives the row.
+        unsafe {
+            let start = aligned.as_mut_ptr().cast::<u8>();
+            start.copy_from(bytes.as_ptr(), bytes.len());
+            let mut tuple = pg_sys::HeapTupleData {
+                t_len: bytes.len() as u32,
+                t_data: start.cast(),
+                t_tableOid: table.oid(),
+                ..Default::default()
+            };
+            work(Row::new(table, &raw mut tuple))
+        }
+    }
+
+    /// Does the column only point into the TOAST table? In a decoded row that means an unchanged value, which can't be read.
+    pub fn is_on_disk(self, column: i16) -> bool {
+        let is_varlena = |it: &pg_sys::FormData_pg_attribute| it.attlen == -1;
+        let has_header = self
+            .table
+            .columns()
+            .get(column as usize - 1)
+            .is_some_and(is_varlena);
+        // SAFETY: such a value begins with its header, and an external one has its tag in the second byte.
+        self.datum(column)
+            .filter(|_| has_header)
+            .is_some_and(|it| unsafe {
+                pg_sys::VARATT_IS_1B_E!(it.cast_mut_ptr::<pg_sys::varlena>())
+                    && u32::from(*it.cast_mut_ptr::<u8>().add(1))
+                        == pg_sys::vartag_external::VARTAG_ONDISK
+            })
+    }
+
+    /// A column's text, by this session's settings. `None` for null.
+    pub fn text_of(self, column: i16) -> Option<Vec<u8>> {
+        let value = self.datum(column)?;
+        let type_oid = self.table.columns().get(column as usize - 1)?.atttypid;
+        let (mut function, mut is_varlena) = (Oid::INVALID, false);
+        // SAFETY: the function is that of the column's type.
+        unsafe {
+            pg_sys::getTypeOutputInfo(type_oid, &raw mut function, &raw mut is_varlena);
+            let text = pg_sys::OidOutputFunctionCall(function, value);
+            let bytes = super::copy_bytes(text);
+            pg_sys::pfree(text.cast());
+            Some(bytes)
+        }
+    }
+
     /// The hash that equal values of a column share. `None` for null, and for a type without a hash function.
     pub fn hash_of(self, column: i16) -> Option<u64> {
         let (value, all) = (self.datum(column)?, self.table.columns());

@@ -123,6 +123,83 @@ fn a_backlog_with_collisions_breaks_no_constraint_of_the_subscriber() -> Result<
     })
 }
 
+/// Runs these on both sides of a partition. The subscription gets those of the first node, and then stays paused.
+fn diverge(it: &Subscribed, on_other: &str, on_first: &str) -> Result<()> {
+    let (cluster, all @ [a, b, _]) = (it.cluster, it.members);
+    a.order(&["wait", "--for=converged"])?;
+    cluster.net.isolate(b.name())?;
+    b.application_sql(on_other)?;
+    a.application_sql(on_first)?;
+    it.catch_up(a, "diverged")?;
+    it.pause()?;
+    cluster.net.heal()?;
+    a.order(&["wait", "--for=converged"])?;
+    await_checked(cluster, &all)
+}
+
+#[test]
+fn contested_rows_change_their_keys_and_release_their_values_in_a_backlog() -> Result<()> {
+    play_subscribed("", |it| {
+        let all @ [a, b, _] = it.members;
+        let large = "create table paper (id int8 primary key, title text unique, body text); alter table paper alter body set storage external";
+        a.application_sql(large)?;
+        it.host.sql(large)?;
+        it.host
+            .sql("alter subscription reports refresh publication")?;
+        await_tables(it.cluster, it.host)?;
+        a.application_sql(
+            "insert into person values (1, 'one'); insert into note values (1, 'old')",
+        )?;
+        diverge(
+            it,
+            "insert into paper values (1, 'same', 'b'); update person set mail = 'lost'; update note set body = 'b'",
+            "insert into paper values (2, 'same', repeat('a', 9000)); update person set mail = 'won'; delete from note;
+             insert into note values (1, 'a'); insert into paper values (3, 'other', '')",
+        )?;
+        // The last two keys have the hashes of contested ones.
+        b.application_sql(
+            "update paper set id = 20, title = 'moved' where id = 2; update note set id = 10; insert into person values (2, 'lost');
+             insert into paper values (4294967296, 'same', ''), (4294967299, 'twin', '')",
+        )?;
+        it.resume_on(b)?;
+        let everywhere = [&all[..], &[it.host]].concat();
+        it.await_rows(&everywhere, "person", "(1,won) (2,lost)")?;
+        it.await_rows(&everywhere, "note", "(10,a)")?;
+        let papers =
+            "select string_agg(concat(id, title, length(body)), ' ' order by id) from public.paper";
+        await_admin_answer(
+            it.cluster,
+            &everywhere,
+            papers,
+            "3other0 20moved9000 4294967296same0 4294967299twin0",
+        )?;
+        it.ensure_no_error()
+    })
+}
+
+#[test]
+fn withheld_rows_return_although_the_subscriber_keeps_reconnecting() -> Result<()> {
+    play_subscribed("", |it| {
+        let [_, b, _] = it.members;
+        let import = |first: u32| {
+            format!("insert into person select {first} + n, n from generate_series(1, 300) as n")
+        };
+        diverge(it, &import(0), &import(1000))?;
+        for round in 0..6 {
+            it.resume_on(b)?;
+            b.application_sql(&format!(
+                "update person set mail = mail || '.' where id % 6 = {round}"
+            ))?;
+            it.catch_up(b, &format!("round {round}"))?;
+            it.pause()?;
+        }
+        it.resume_on(b)?;
+        let changed = "select count(*), min(id), count(*) filter (where mail = (id - 1000) || '.') from public.person";
+        await_admin_answer(it.cluster, &[b, it.host], changed, "300|1001|300")?;
+        it.ensure_no_error()
+    })
+}
+
 #[test]
 fn repairs_of_the_former_and_of_the_present_node_reach_the_subscriber() -> Result<()> {
     play_subscribed("", |it| {

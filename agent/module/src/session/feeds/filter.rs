@@ -1,10 +1,11 @@
 //! Decides what a consumer gets of each transaction, given what it has got from other nodes.
 
+use super::doubtful::{DoubtfulKeys, KeyText};
 use super::opening::Opening;
 use crate::mesh::record::CommitRecord;
-use crate::mesh::resent_row::{self, ResentRow};
+use crate::mesh::resent_row;
 use crate::pg::decoder::{Changes, Treatment};
-use crate::pg::{Relation, Row};
+use crate::pg::{OpenRelation, Relation, Row};
 use std::collections::BTreeMap;
 use std::ffi::CStr;
 
@@ -13,6 +14,8 @@ const REPAIR_LSN: u64 = 1;
 
 pub struct Filter {
     opening: Opening,
+    /// By their table.
+    doubtful: BTreeMap<u32, DoubtfulKeys>,
     /// For the commit time of each undo, the number of its late commits that this stream has not hidden.
     unhidden: BTreeMap<i64, usize>,
     /// Is the current transaction a late commit that was undone, or the undo of only such commits?
@@ -22,13 +25,24 @@ pub struct Filter {
 }
 
 impl Filter {
-    pub fn new(opening: Opening) -> Filter {
+    pub fn new(mut opening: Opening) -> Filter {
+        let mut doubtful: BTreeMap<u32, DoubtfulKeys> = BTreeMap::new();
+        for (table, keys) in std::mem::take(&mut opening.doubtful) {
+            let known = doubtful.entry(table).or_default();
+            (known.columns, known.hashes) = (keys.columns, keys.hashes);
+        }
+        for message in std::mem::take(&mut opening.outdated) {
+            if let Some(row) = resent_row::decode(&message) {
+                doubtful.entry(row.table).or_default().outdated.push(row);
+            }
+        }
         let mut unhidden = BTreeMap::new();
         for undo in opening.undone.values() {
             *unhidden.entry(*undo).or_default() += 1;
         }
         Filter {
             opening,
+            doubtful,
             unhidden,
             is_void: false,
             is_repair: false,
@@ -63,31 +77,42 @@ impl Filter {
         self.is_void && !table.has_identity_key()
     }
 
-    pub fn treatment(&self, row: Row) -> Treatment {
-        let keys = self.opening.doubtful.get(&row.table().oid().to_u32());
-        match keys.filter(|it| it.hashes.contains(&resent_row::hash_key(row, &it.columns))) {
-            Some(keys) if keys.may_collide => Treatment::Withhold,
-            Some(_) => Treatment::DeleteFirst,
-            None if self.is_repair && row.table().has_identity_key() => Treatment::DeleteFirst,
-            None => Treatment::Send,
+    pub fn deletes_before(&mut self, table: &Relation) -> Vec<Changes> {
+        let keys = self.doubtful.get_mut(&table.oid().to_u32());
+        keys.map_or_else(Vec::new, |it| it.take_deletes(table))
+    }
+
+    /// See [`DoubtfulKeys::treat`].
+    pub fn treat(
+        &mut self,
+        old: Option<Row>,
+        new: Row,
+        is_insert: bool,
+    ) -> (Treatment, Option<KeyText>) {
+        let keys = self.doubtful.get_mut(&new.table().oid().to_u32());
+        match keys.map_or((Treatment::Send, None), |it| it.treat(old, new, is_insert)) {
+            (Treatment::Send, None)
+                if is_insert && self.is_repair && new.table().has_identity_key() =>
+            {
+                (Treatment::DeleteFirst, None)
+            }
+            treated => treated,
         }
     }
 
-    pub fn replace_message<'a>(&mut self, prefix: &CStr, content: &'a [u8]) -> Option<Changes<'a>> {
+    pub fn replace_message(&mut self, prefix: &CStr, content: &[u8]) -> Option<Vec<Changes>> {
         if prefix != resent_row::PREFIX {
-            return self.is_void.then_some(Changes::NONE);
+            return self.is_void.then(Vec::new);
         }
-        let ResentRow {
-            stream,
-            key_hash,
-            changes,
-        } = resent_row::decode(content)?;
-        if stream != self.opening.stream {
-            return Some(Changes::NONE);
-        }
-        if let Some(keys) = self.opening.doubtful.get_mut(&changes.table.to_u32()) {
-            keys.hashes.remove(&key_hash);
-        }
-        Some(changes)
+        let changes = resent_row::decode(content).and_then(|message| {
+            (message.stream == self.opening.stream).then_some(())?;
+            let table = OpenRelation::cached(message.table.into())?;
+            let keys = self.doubtful.entry(message.table).or_default();
+            let mut changes = keys.take_deletes(&table);
+            // SAFETY: the message was written under the table's definition in this transaction.
+            changes.push(unsafe { keys.note_message(&table, message) });
+            Some(changes)
+        });
+        Some(changes.unwrap_or_default())
     }
 }

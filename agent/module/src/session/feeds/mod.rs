@@ -4,6 +4,7 @@
 //! a loop of ours, which returns when the consumer ends the stream.
 
 mod consumer;
+mod doubtful;
 mod filter;
 pub mod functions;
 mod opening;
@@ -15,9 +16,9 @@ use super::foreign_origin;
 use crate::mesh::record::Record;
 use crate::mesh::resent_row;
 use crate::mesh::{scope, wal_message};
-use crate::pg;
 use crate::pg::decoder::{Decoder, Hooks, Treatment};
 use crate::pg::walsender::{self, StreamHooks};
+use crate::pg::{self, Row};
 use filter::Filter;
 use std::cell::RefCell;
 use std::ffi::CStr;
@@ -78,11 +79,25 @@ const HOOKS: Hooks = Hooks {
     send: |message, end| _ = with_stream(|stream, _| stream.send(message, end)),
     on_progress: || _ = with_stream(|stream, _| stream.note_work()),
     hides_table: |table| with_stream(|_, filter| filter.hides_table(table)) == Some(true),
-    treatment: |row| with_stream(|_, filter| filter.treatment(row)).unwrap_or(Treatment::Send),
+    deletes_before: |table| {
+        with_stream(|_, filter| filter.deletes_before(table)).unwrap_or_default()
+    },
+    treatment,
     replace_message: |prefix, content| {
         with_stream(|_, filter| filter.replace_message(prefix, content))?
     },
 };
+
+fn treatment(old: Option<Row>, new: Row, is_insert: bool) -> Treatment {
+    let treated = with_stream(|stream, filter| {
+        let (treatment, added) = filter.treat(old, new, is_insert);
+        if let Some(key) = added {
+            stream.queue_row(new.table().oid().to_u32(), &key);
+        }
+        treatment
+    });
+    treated.unwrap_or(Treatment::Send)
+}
 
 /// Call it before each record of a consumer is decoded. Returns whether it is decoded at all.
 pub fn admit(decoder: Decoder, record: Record) -> bool {

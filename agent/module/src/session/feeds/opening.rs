@@ -20,12 +20,12 @@ pub struct Opening {
     pub undone: BTreeMap<i64, i64>,
     /// The rows of each table that the consumer may have before they are inserted here.
     pub doubtful: BTreeMap<u32, Keys>,
+    /// The messages that withhold the rows which may collide.
+    pub outdated: Vec<Vec<u8>>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
 pub struct Keys {
-    /// Has the table a unique constraint besides its key?
-    pub may_collide: bool,
     pub columns: Vec<i16>,
     pub hashes: BTreeSet<u64>,
 }
@@ -47,9 +47,20 @@ pub fn parse_numbers(line: &str) -> Option<Vec<u64>> {
     line.split_ascii_whitespace().map(parse).collect()
 }
 
+/// An `x`, and hexadecimal digits.
+fn parse_message(line: &str) -> Option<Vec<u8>> {
+    let byte = |index| u8::from_str_radix(line.get(index..index + 2)?, 16).ok();
+    (1..line.len()).step_by(2).map(byte).collect()
+}
+
 impl Opening {
     pub fn parse(answer: &str, requested: u64) -> Option<Opening> {
-        let lines: Vec<_> = answer.lines().map(parse_numbers).collect::<Option<_>>()?;
+        let (messages, lines): (Vec<_>, Vec<_>) =
+            answer.lines().partition(|it| it.starts_with('x'));
+        let lines: Vec<_> = lines
+            .into_iter()
+            .map(parse_numbers)
+            .collect::<Option<_>>()?;
         let (first, rest) = lines.split_first()?;
         let [term, feed, stream, start, recorded, is_start_confirmed] = first[..] else {
             return Some(Opening {
@@ -60,10 +71,9 @@ impl Opening {
             });
         };
         let keys = |line: &Vec<u64>| {
-            let ([table, may_collide, count], rest) = line.split_first_chunk()?;
+            let ([table, count], rest) = line.split_first_chunk()?;
             let (columns, hashes) = rest.split_at_checked(*count as usize)?;
             let keys = Keys {
-                may_collide: *may_collide != 0,
                 columns: columns.iter().map(|it| *it as i16).collect(),
                 hashes: hashes.iter().copied().collect(),
             };
@@ -88,6 +98,10 @@ impl Opening {
                 .map(|[late, undo]| (late.cast_signed(), undo.cast_signed()))
                 .collect(),
             doubtful: rest.iter().skip(2).map(keys).collect::<Option<_>>()?,
+            outdated: messages
+                .into_iter()
+                .map(parse_message)
+                .collect::<Option<_>>()?,
         })
     }
 
@@ -116,11 +130,13 @@ mod tests {
 
     #[test]
     fn an_answer_may_lack_origins_and_keys() {
-        let opening = Opening::parse("2 -7 5 100 120 1\n\n\n9 0 2 1 3 -1", 0).unwrap_or_default();
+        let opening =
+            Opening::parse("2 -7 5 100 120 1\n\n\n9 2 1 3 -1\nx0aff", 0).unwrap_or_default();
         assert_eq!(
             (opening.feed, opening.start, opening.received.len()),
             (Some(-7), 100, 0)
         );
+        assert_eq!(opening.outdated, [[10, 255]]);
         let keys = &opening.doubtful[&9];
         assert_eq!(
             (&keys.columns[..], keys.hashes.first()),

@@ -4,6 +4,7 @@ use super::consumer::Consumer;
 use super::opening::{Opening, parse_numbers, requested_position};
 use super::recorder::Recorder;
 use crate::mesh::flow::now_us;
+use crate::mesh::wal_message::to_hex;
 use crate::pg::decoder::Decoder;
 use crate::pg::sockets::Waiter;
 use crate::pg::{self, wal, walsender};
@@ -128,6 +129,20 @@ impl Stream {
         self.consumer.send_data(message);
         if self.consumer.queued_bytes >= QUEUED_BYTES_MAX {
             self.wait_until(0, |it| it.consumer.queued_bytes == 0);
+        }
+    }
+
+    /// Has the agent send a row again. Returns when other nodes know that, so that no position passes the change without it.
+    pub fn queue_row(&mut self, table: u32, key: &[Vec<u8>]) {
+        let is_idle = |it: &Stream| it.recorder.as_ref().is_none_or(Recorder::is_idle);
+        let ((feed, term), is_ready) = (self.term, self.wait_until(0, is_idle));
+        if let Some(recorder) = self.recorder.as_mut().filter(|_| is_ready) {
+            let key =
+                Vec::from_iter(key.iter().map(|text| format!("'{}'", to_hex(text)))).join(", ");
+            recorder.start(format!(
+                "SELECT pgaa.queue_feed_row({feed}, {term}, {table}, ARRAY[{key}])"
+            ));
+            self.wait_until(0, is_idle);
         }
     }
 

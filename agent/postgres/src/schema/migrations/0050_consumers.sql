@@ -55,7 +55,7 @@ CREATE TABLE pgaa.feed_row (
     relation text NOT NULL,
     key text[] NOT NULL,
     may_be_missing boolean NOT NULL,
-    state text NOT NULL DEFAULT 'queued' CHECK (state IN ('queued', 'deleted', 'sent')),
+    state text NOT NULL DEFAULT 'queued' CHECK (state IN ('queued', 'withheld', 'deleted', 'sent')),
     -- An LSN after the commit that has sent it.
     sent_before int8,
     PRIMARY KEY (feed, number, id, is_due)

@@ -1,10 +1,13 @@
 -- Two nodes can reach the same rows by different changes. So a node that takes over a feed sends the contested rows again.
 -- docs/design/feeds.md
 
--- The module replaces both bodies. The first returns the hash by which a sender recognises the key.
+-- The module replaces these three bodies. The first returns the hash by which a sender recognises the key.
 CREATE OR REPLACE FUNCTION pgaa.hash_key(relation oid, key text[]) RETURNS int8 LANGUAGE plpgsql STRICT AS 'BEGIN RETURN NULL; END';
 
--- Writes the present version of a row into the WAL, for the stream of one term. `step` is update, replace or delete. Returns false if
+-- What resend_row() would write for the step `withhold`.
+CREATE OR REPLACE FUNCTION pgaa.withholding_message(relation oid, key text[]) RETURNS bytea LANGUAGE plpgsql STRICT AS 'BEGIN RETURN NULL; END';
+
+-- Writes the present version of a row into the WAL, for the stream of one term. `step` is update, replace or withhold. Returns false if
 -- it has sent a delete, which may also overtake an insert. A later call with the step `restore` then sends the row if there is one.
 CREATE OR REPLACE FUNCTION pgaa.resend_row(relation oid, key text[], stream int8, step text) RETURNS boolean
     LANGUAGE plpgsql STRICT AS 'BEGIN RETURN false; END';
@@ -39,6 +42,19 @@ BEGIN
     SELECT t.feed, t.number, pg_catalog.gen_random_uuid(), true, note_repairs.relation, ARRAY(SELECT pg_catalog.json_array_elements_text(k.key)), true
       FROM pgaa.feed_slot AS s, pgaa.latest_feed_term(s.feed) AS t, pg_catalog.json_array_elements(keys) AS k(key)
      WHERE s.has_served AND t.node <> pgaa.own_digits();
+END
+$function$;
+
+-- The sender calls it when a doubtful row gets this key, whose texts are in hexadecimal.
+CREATE OR REPLACE FUNCTION pgaa.queue_feed_row(wanted int8, wanted_number int4, target oid, texts text[]) RETURNS boolean
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+    INSERT INTO pgaa.feed_row (feed, number, id, is_due, relation, key, may_be_missing)
+    SELECT wanted, wanted_number, pg_catalog.gen_random_uuid(), true, n.name,
+           ARRAY(SELECT pg_catalog.convert_from(pg_catalog.decode(t.digits, 'hex'), pg_catalog.getdatabaseencoding())
+                   FROM pg_catalog.unnest(texts) AS t(digits)), true
+      FROM pgaa.name_of(target) AS n(name) WHERE n.name IS NOT NULL;
+    RETURN true;
 END
 $function$;
 
@@ -101,21 +117,30 @@ BEGIN
 END
 $function$;
 
--- The rows that the consumer may have although this node inserts them after `lsn`. Each line has a table, whether its rows may
--- collide, the number of its key's columns, those columns, and the keys' hashes.
+-- The rows that the consumer may have wrong at `lsn`. A row that may collide is a line with an x and its withholding_message(), and is
+-- queued again, because the stream may start after its last message. Other lines have a table, the number of its key's columns, those
+-- columns, and the hashes of the keys that may be missing.
 CREATE OR REPLACE FUNCTION pgaa.doubtful_keys(term pgaa.feed_term, lsn int8) RETURNS SETOF text LANGUAGE plpgsql AS $function$
 DECLARE
     name text;
+    target oid;
 BEGIN
     FOR name IN SELECT DISTINCT r.relation FROM pgaa.feed_row AS r WHERE (r.feed, r.number) = (term.feed, term.number) AND r.is_due LOOP
         BEGIN
+            target := pg_catalog.to_regclass(pgaa.present_name(name));
+            IF pgaa.may_collide(target) THEN
+                RETURN QUERY
+                UPDATE pgaa.feed_row AS r SET state = 'queued', sent_before = NULL
+                 WHERE (r.feed, r.number, r.relation) = (term.feed, term.number, name) AND r.is_due AND (r.sent_before IS NULL OR r.sent_before > lsn)
+             RETURNING 'x' || pg_catalog.encode(pgaa.withholding_message(target, r.key), 'hex');
+                CONTINUE;
+            END IF;
             RETURN QUERY
-            SELECT pg_catalog.concat_ws(' ', x.indrelid, pgaa.may_collide(x.indrelid)::int4, x.indnkeyatts,
-                                        pg_catalog.array_to_string(x.indkey[0:x.indnkeyatts - 1], ' '), (
+            SELECT pg_catalog.concat_ws(' ', x.indrelid, x.indnkeyatts, pg_catalog.array_to_string(x.indkey[0:x.indnkeyatts - 1], ' '), (
                        SELECT pg_catalog.string_agg(pgaa.hash_key(x.indrelid, r.key)::text, ' ') FROM pgaa.feed_row AS r
                         WHERE (r.feed, r.number, r.relation) = (term.feed, term.number, name) AND r.is_due AND r.may_be_missing
                           AND (r.sent_before IS NULL OR r.sent_before > lsn)))
-              FROM pg_catalog.pg_index AS x WHERE x.indexrelid = pgaa.key_index(pg_catalog.to_regclass(pgaa.present_name(name)));
+              FROM pg_catalog.pg_index AS x WHERE x.indexrelid = pgaa.key_index(target);
         EXCEPTION WHEN data_exception THEN
             -- The key has another type by now.
             CONTINUE;
@@ -130,6 +155,7 @@ CREATE OR REPLACE FUNCTION pgaa.resend_feed_rows() RETURNS boolean
 DECLARE
     one record;
     target oid;
+    step text;
     is_sent boolean;
     has_sent boolean := false;
 BEGIN
@@ -139,22 +165,22 @@ BEGIN
     FOR one IN SELECT r.*, pgaa.stream_id(t) AS stream FROM pgaa.feed_row AS r
                  JOIN pgaa.feed_term AS t ON (t.feed, t.number, t.node) = (r.feed, r.number, pgaa.own_digits())
                 WHERE r.is_due AND r.state <> 'sent'
-                  AND (r.state = 'queued' OR (r.feed, r.relation) NOT IN (
-                           SELECT q.feed, q.relation FROM pgaa.feed_row AS q WHERE q.is_due AND q.state = 'queued' GROUP BY q.feed, q.relation
-                           HAVING pgaa.may_collide(pg_catalog.to_regclass(pgaa.present_name(q.relation)))))
+                  AND (r.state <> 'withheld' OR (r.feed, r.number, r.relation) NOT IN (
+                           SELECT DISTINCT q.feed, q.number, q.relation FROM pgaa.feed_row AS q WHERE q.is_due AND q.state = 'queued'))
                 ORDER BY pg_catalog.random() LIMIT 5000 LOOP
         BEGIN
             target := pg_catalog.to_regclass(pgaa.present_name(one.relation));
-            is_sent := pgaa.resend_row(target, one.key, one.stream,
-                CASE WHEN one.state = 'deleted' THEN 'restore' WHEN NOT one.may_be_missing THEN 'update'
-                     WHEN pgaa.may_collide(target) THEN 'delete' ELSE 'replace' END);
+            step := CASE WHEN one.state = 'deleted' THEN 'restore' WHEN one.state = 'queued' AND pgaa.may_collide(target) THEN 'withhold'
+                         WHEN one.state = 'withheld' OR one.may_be_missing THEN 'replace' ELSE 'update' END;
+            is_sent := pgaa.resend_row(target, one.key, one.stream, step);
         EXCEPTION
             WHEN lock_not_available THEN is_sent := false; one.id := NULL;
             WHEN data_exception OR undefined_table THEN is_sent := true;
         END;
-        UPDATE pgaa.feed_row AS r SET state = CASE WHEN NOT is_sent THEN 'deleted' ELSE 'sent' END
-         WHERE (r.feed, r.number, r.id, r.is_due) = (one.feed, one.number, one.id, true);
-        has_sent := has_sent OR FOUND AND (one.state = 'queued' OR is_sent IS NOT FALSE);
+        -- A new stream may have queued it again.
+        UPDATE pgaa.feed_row AS r SET state = CASE WHEN is_sent IS NOT FALSE THEN 'sent' WHEN step = 'withhold' THEN 'withheld' ELSE 'deleted' END
+         WHERE (r.feed, r.number, r.id, r.is_due, r.state) = (one.feed, one.number, one.id, true, one.state);
+        has_sent := has_sent OR FOUND AND (one.state <> 'deleted' OR is_sent IS NOT FALSE);
         EXIT WHEN has_sent AND pg_catalog.clock_timestamp() > pg_catalog.now() + interval '100 ms'
                OR pg_catalog.clock_timestamp() > pg_catalog.now() + interval '1 s';
     END LOOP;
