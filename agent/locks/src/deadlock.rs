@@ -89,7 +89,7 @@ impl<S: Server> Locks<S> {
     }
 
     /// The same of all nodes.
-    fn waiting_processes(&mut self) -> Vec<(i64, Process)> {
+    pub(crate) fn waiting_processes(&mut self) -> Vec<(i64, Process)> {
         let own = self.waiting_sessions();
         let peers = self
             .links

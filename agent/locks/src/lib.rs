@@ -46,6 +46,8 @@ pub struct Locks<S> {
     deadlocked_since: BTreeMap<Session, Millis>,
     /// When the next heartbeats are due.
     heartbeat_at: Millis,
+    /// Did the last heartbeats report nothing, so that the next ones can be skipped?
+    may_skip_heartbeats: bool,
 }
 
 impl<S: Server> Locks<S> {
@@ -64,6 +66,7 @@ impl<S: Server> Locks<S> {
             loopback: VecDeque::new(),
             deadlocked_since: BTreeMap::new(),
             heartbeat_at: now,
+            may_skip_heartbeats: false,
         }
     }
 

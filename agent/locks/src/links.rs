@@ -5,7 +5,7 @@
 use crate::{Heartbeat, Locks, Message, Millis, Node, Position, Server};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The interval between two heartbeats.
+/// The interval between two heartbeats. An idle node skips every other one.
 pub(crate) const HEARTBEAT_MS: Millis = 250;
 
 /// One heartbeat, and its jitter.
@@ -144,7 +144,7 @@ impl<S: Server> Locks<S> {
         if let Some(link) = self.links.get_mut(&peer) {
             (link.is_connected, link.heard_at) = (true, self.now);
             self.send_sync(peer);
-            self.heartbeat_at = self.now;
+            (self.heartbeat_at, self.may_skip_heartbeats) = (self.now, false);
         }
     }
 
@@ -258,7 +258,17 @@ impl<S: Server> Locks<S> {
     }
 
     pub(crate) fn send_heartbeats(&mut self) {
+        // After a late run, another interval of silence could make this node absent.
+        let is_punctual = self.now < self.heartbeat_at + HEARTBEAT_MS;
         self.heartbeat_at = self.now + HEARTBEAT_MS;
+        let is_quiet = self.is_idle()
+            && self.peer_states().all(|(_, it)| it == PeerState::Present)
+            && self.waiting_processes().is_empty();
+        let skips = is_quiet && is_punctual && self.may_skip_heartbeats;
+        self.may_skip_heartbeats = is_quiet && !skips;
+        if skips {
+            return;
+        }
         let (position, waiting, waits) = (
             self.server.wal_end(),
             self.waiting_sessions(),

@@ -10,6 +10,9 @@ use std::time::Duration;
 /// Longer than the period of any task that slows down, so that each has run since the last commit.
 const IDLE_AFTER: Duration = Duration::from_secs(6);
 
+/// The interval of an idle node's heartbeats and observations. Nothing takes an edge for stalled after so short a silence.
+pub const IDLE_PERIOD: Duration = Duration::from_secs(2);
+
 /// The server's activity, and since when it has had that value in a settled mesh.
 #[derive(Debug, Default)]
 pub struct IdleTimer(Option<(i64, Mono)>);

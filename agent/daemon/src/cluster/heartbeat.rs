@@ -6,12 +6,13 @@ use log::warn;
 use pgaa_core::cluster::lifecycle::Stage;
 use pgaa_core::cluster::record::JoinPhase;
 use pgaa_core::cluster::state::NodeState;
+use pgaa_core::reconcile::idle::IDLE_PERIOD;
 use pgaa_core::reconcile::poll_interval;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// The interval between two heartbeats of a mesh at rest.
+/// The interval between two heartbeats of a mesh whose edges are made.
 const BEAT: Duration = Duration::from_secs(1);
 
 /// How soon a node that writes no heartbeats checks that again: readiness waits for the first to arrive.
@@ -29,6 +30,7 @@ pub async fn compact_table(node: Arc<AgentState>) {
 pub async fn write_heartbeats(node: Arc<AgentState>) {
     let mut last_error = String::new();
     let mut forming = node.server.watch_forming();
+    let mut idle = node.server.watch_idle();
     loop {
         let lifecycle = node.cluster.lifecycle();
         let stage = lifecycle.stage;
@@ -40,12 +42,15 @@ pub async fn write_heartbeats(node: Arc<AgentState>) {
             continue;
         }
         let hurry = *forming.borrow_and_update();
+        let is_idle = *idle.borrow_and_update();
         let pause = if hurry {
             poll_interval(
                 node.cluster
                     .with_roster(|it| it.members().len())
                     .unwrap_or_default(),
             )
+        } else if is_idle {
+            IDLE_PERIOD
         } else {
             BEAT
         };
@@ -62,6 +67,7 @@ pub async fn write_heartbeats(node: Arc<AgentState>) {
             () = node.clocks.pulse(pause) => {}
             // The wait for a heartbeat starts now.
             _ = forming.wait_for(|forming| *forming), if !hurry => {}
+            _ = idle.wait_for(|idle| !*idle), if is_idle => {}
         }
     }
 }

@@ -21,7 +21,7 @@ use pgaa_core::plan::action::Action;
 use pgaa_core::plan::check::check_plan;
 use pgaa_core::plan::memory::Memory;
 use pgaa_core::plan::{Plan, make_plan, roles, state_of};
-use pgaa_core::reconcile::idle::IdleTimer;
+use pgaa_core::reconcile::idle::{IDLE_PERIOD, IdleTimer};
 use pgaa_core::reconcile::publish::{PublishedFacts, Publisher};
 use pgaa_core::reconcile::report::build_report;
 use pgaa_core::reconcile::{self, IDLE_INTERVAL, PlanOutcome};
@@ -139,10 +139,19 @@ impl Reconciler {
 
     /// Waits for the next run. An idle agent wakes all its periodic jobs together.
     async fn await_next_run(&self, pause: Duration) {
-        if pause == IDLE_INTERVAL {
-            self.node.clocks.pulse(IDLE_INTERVAL).await;
-        } else {
-            sleep(pause).await;
+        let node = &self.node;
+        if pause != IDLE_INTERVAL {
+            return sleep(pause).await;
+        }
+        let has_commits = async {
+            node.clocks.pulse(IDLE_INTERVAL).await;
+            let is_idle = *node.server.watch_idle().borrow();
+            !is_idle || node.postgres.observer.has_new_activity().await
+        };
+        tokio::select! {
+            biased;
+            () = node.clocks.pulse(IDLE_PERIOD) => {}
+            true = has_commits => {}
         }
     }
 

@@ -128,6 +128,15 @@ impl Observer {
         watch.invalidate();
     }
 
+    /// May something have been committed since the last observation? Far cheaper than another one.
+    pub async fn has_new_activity(&self) -> bool {
+        let watch = self.watch.lock().await;
+        let (Some(connection), Some(known)) = (&watch.session, &watch.committed) else {
+            return true;
+        };
+        read_activity(&connection.session).await.ok() != Some(known.version.0)
+    }
+
     /// Observes the server. Never fails: what can't be seen is unknown, with the reason.
     pub async fn observe(&self, clocks: Clocks) -> Fact<PostgresFacts> {
         let begun = clocks.mono();
