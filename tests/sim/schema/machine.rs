@@ -482,8 +482,8 @@ impl Machine {
         let answer = self
             .voter
             .answer(from, ask, &around, self.disk.clock(turn.now));
-        if *self.voter.granted() != self.disk.granted {
-            self.disk.granted = self.voter.granted().clone();
+        if self.voter.durable() != self.disk.granted {
+            self.disk.granted = self.voter.durable();
             turn.persist(self.disk.clone());
         }
         answer

@@ -139,10 +139,10 @@ impl SchemaVotes {
             Voter::start(Granted::default(), now)
         };
         let answer = next.answer(from, request, around, now);
-        if next.granted() != kept.voter.granted() {
+        if next.durable() != kept.voter.durable() {
             let stored = VoteFile {
                 cluster: Some(cluster),
-                granted: next.granted().clone(),
+                granted: next.durable(),
             };
             let stored = durable::write_json(&self.path, &stored);
             stored.map_err(|error| Refusal::new("store", &error.to_string()))?;

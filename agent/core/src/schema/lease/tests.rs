@@ -140,7 +140,7 @@ fn a_restart_does_not_shorten_what_was_granted() {
     let mut mesh = Mesh::new();
     let mut claim = LeaseClaim::start(Term(0), None, mesh.now);
     mesh.step(1, &mut claim, &WAITING, &[1, 2, 3]);
-    let granted = mesh.voters[&id(2)].granted().clone();
+    let granted = mesh.voters[&id(2)].durable();
     let voter = Voter::start(granted, Mono(50_000));
     assert_eq!(voter.holder(Mono(59_999)), Some(id(1)));
     assert_eq!(voter.holder(Mono(60_000)), None);

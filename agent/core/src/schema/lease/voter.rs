@@ -1,6 +1,6 @@
 //! A member's grants of the schema lease. One lease at a time, and none while a node joins.
 //!
-//! The shell stores [`Granted`] before it answers. After a restart a grant counts for its full duration
+//! The shell stores [`Voter::durable`] before it answers. After a restart a grant counts for its full duration
 //! again, so that renewals need not be stored.
 
 use super::{Announcement, Denial, GRANT, RequestKind, SchemaRequest, SchemaResponse, Term};
@@ -80,10 +80,25 @@ impl Voter {
         self.last = last;
     }
 
-    /// The state that must be stored before an answer is sent.
+    /// What it has granted.
     #[must_use]
     pub fn granted(&self) -> &Granted {
         &self.granted
+    }
+
+    /// The state that must be stored before an answer is sent. Its announcement covers all of that term, so only the first commit
+    /// waits for the disk.
+    #[must_use]
+    pub fn durable(&self) -> Granted {
+        let cover = |last: Announcement| Announcement {
+            change: u64::MAX,
+            is_concurrent: true,
+            ..last
+        };
+        Granted {
+            announcement: self.granted.announcement.map(cover),
+            ..self.granted.clone()
+        }
     }
 
     /// The holder of this member's grant.
