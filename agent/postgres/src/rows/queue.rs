@@ -6,7 +6,7 @@ use super::Rows;
 use crate::client::error::SqlError;
 use crate::client::purpose::Purpose;
 use crate::client::session::{Session, Sql, column, scalar, sql};
-use pgaa_core::rows::{ORDER_MAX, QueueReason, QueuedKey};
+use pgaa_core::rows::{ORDER_MAX, ORDERED_FOR, QueueReason, QueuedKey};
 use pgaa_core::verify::Key;
 use serde::Serialize;
 use std::time::Duration;
@@ -222,7 +222,10 @@ impl Rows {
         let (tables, digests) = tables_and_ids(over);
         self.pool
             .pooled(Purpose::Queue)
-            .rows(&sql!("suspects_orders_over"), &[&tables, &digests])
+            .rows(
+                &sql!("suspects_orders_over"),
+                &[&tables, &digests, &ORDERED_FOR.as_secs_f64()],
+            )
             .await?;
         Ok(())
     }

@@ -29,14 +29,14 @@ pub async fn explain_and_repair(
     }
 }
 
-/// Repairs those of these rows that differ, and returns how many they were. They stay queued until they are equal.
+/// Repairs those of these rows that differ, and returns how many they were. Their table stays queued until it is equal.
 pub async fn repair_batch(
     participants: &Participants<'_>,
     table: &str,
     keys: Vec<Key>,
 ) -> Result<usize, ComparisonFailure> {
     let asked = BTreeMap::from([(table.to_owned(), keys)]);
-    let rounds = check_rows(&MemberRows::for_differing_rows(participants), &asked, true).await;
+    let rounds = check_rows(&MemberRows::for_bulk_repair(participants), &asked, true).await;
     participants.node().rows.notify_queued();
     Ok(rounds?.values().map(|round| round.repaired.len()).sum())
 }

@@ -20,6 +20,8 @@ pub struct MemberRows<'a> {
     attempt: TimedAttempt,
     first_reading: fn(Vec<Key>) -> RowCheckRequest,
     departing: Vec<NodeId>,
+    /// Do repairs queue their whole table, instead of each row?
+    queues_table: bool,
 }
 
 impl<'a> MemberRows<'a> {
@@ -36,6 +38,7 @@ impl<'a> MemberRows<'a> {
                 false => RowCheckRequest::States,
             },
             departing,
+            queues_table: false,
         }
     }
 
@@ -45,6 +48,14 @@ impl<'a> MemberRows<'a> {
             first_reading: RowCheckRequest::States,
             departing: Vec::new(),
             ..MemberRows::new(participants)
+        }
+    }
+
+    /// The same for a large part of a table. Comparing it again by ranges is cheaper than comparing each row.
+    pub fn for_bulk_repair(participants: &'a Participants<'a>) -> MemberRows<'a> {
+        MemberRows {
+            queues_table: true,
+            ..MemberRows::for_differing_rows(participants)
         }
     }
 
@@ -162,6 +173,8 @@ impl Rows for MemberRows<'_> {
             self.agree_on_key(table, keys.first()).await?;
             self.agreed.lock().await.insert(table.to_owned());
         }
+        let whole = [Key::new()];
+        let keys = if self.queues_table { &whole } else { keys };
         let noted = self
             .participants
             .node()

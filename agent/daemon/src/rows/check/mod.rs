@@ -325,7 +325,7 @@ async fn check_queue(
     // These would stay in the queue whatever a round finds.
     let is_pending = |one: &QueuedRow| one.ordered.is_some_and(|age| age < ORDERED_FOR);
     let pending = queued
-        .extract_if(.., |one| backlog && is_pending(one))
+        .extract_if(.., |one| (backlog || one.is_whole()) && is_pending(one))
         .count();
     if queued.is_empty() {
         return Ok(REST);
@@ -339,6 +339,8 @@ async fn check_queue(
         check_round(node, participants, rows, state).await?
     };
     if left != Remaining::Open && !tables.is_empty() {
+        let ordered = Vec::from_iter(tables.iter().filter(|it| it.ordered.is_some()).cloned());
+        node.postgres.rows.end_orders(&ordered).await?;
         whole_tables::compare_queued(participants, tables).await?;
         return Ok(SOON);
     }
