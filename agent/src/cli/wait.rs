@@ -16,8 +16,8 @@ use tokio::time::{sleep, timeout};
 /// How long to wait before an agent that can't be reached is tried again.
 const RETRY: Duration = Duration::from_millis(200);
 
-/// An agent notices a schema change within this time.
-const NOTICED: Duration = Duration::from_secs(2);
+/// The other agents act on a commit within this time, for example on a new role.
+const NOTICED: Duration = Duration::from_millis(1200);
 
 /// Waits. An agent that isn't there yet is waited for as well: this is what scripts call right
 /// after boot.
@@ -97,7 +97,11 @@ async fn watch_connection(
     lacking: &mut String,
 ) -> Result<bool, CommandFailure> {
     let mut client = connect_to_agent(global).await?;
-    if matches!(goal, Goal::Converged | Goal::Repaired) {
+    if matches!(goal, Goal::Converged | Goal::Repaired) && written.is_none() {
+        let mut documents = client.watch_status().await?;
+        if let Some(json) = client.next(&mut documents).await? {
+            *written = own_position(&parse_report(&json)?);
+        }
         sleep(NOTICED).await;
     }
     let mut documents = client.watch_status().await?;
@@ -177,11 +181,17 @@ fn check_reached(goal: Goal, report: &StatusReport) -> Result<(), String> {
     }
 }
 
+/// The end of this node's WAL, if the agent knows it.
+fn own_position(report: &StatusReport) -> Option<Lsn> {
+    let me = report.answered_by.node;
+    let own = report.members.iter().find(|member| member.node == me)?;
+    Some(own.wal).filter(|_| report.node.state == NodeState::Ready)
+}
+
 /// Has each other member applied what this one had written by then? The first report says how much that is.
 fn check_arrived(report: &StatusReport, written: &mut Option<Lsn>) -> Result<(), String> {
     let me = report.answered_by.node;
-    let own = report.members.iter().find(|member| member.node == me);
-    let written = *written.get_or_insert(own.map_or(Lsn(0), |own| own.wal));
+    let written = *written.get_or_insert(own_position(report).unwrap_or(Lsn(0)));
     let behind = report.members.iter().find(|member| {
         let mut edges = report.edges.iter();
         edges.any(|e| e.provider == me && e.subscriber == member.node && e.applied < written)

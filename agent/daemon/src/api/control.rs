@@ -45,6 +45,9 @@ const TTL_RANGE: RangeInclusive<Duration> =
 /// How long a command waits for an agent that has just started. Some commands repair a server that hangs.
 const FIRST_OBSERVATION_MAX: Duration = Duration::from_secs(8);
 
+/// After this time, a command that follows the status begins with an older report.
+const REFRESH_MAX: Duration = Duration::from_secs(2);
+
 const SHARED_SEQUENCES: &str =
     "only the home takes writes, and all sequences continue there: none needs ranges";
 
@@ -55,6 +58,19 @@ pub struct ControlService(pub Arc<DaemonContext>);
 impl ControlHost for ControlService {
     fn status(&self) -> watch::Receiver<Arc<StatusReport>> {
         self.0.watch_status()
+    }
+
+    async fn refresh_status(&self) {
+        let mut reports = self.0.watch_status();
+        reports.mark_unchanged();
+        // The first may be of a turn that is already running.
+        let observed = async {
+            for _ in 0..2 {
+                self.0.cluster.changed.notify_one();
+                let _ = reports.changed().await;
+            }
+        };
+        let _ = tokio::time::timeout(REFRESH_MAX, observed).await;
     }
 
     fn events(&self) -> &Events {

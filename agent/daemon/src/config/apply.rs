@@ -27,7 +27,7 @@ const RETRY: Duration = Duration::from_secs(10);
 
 /// How long each member before this one may take to restart its agent.
 const TURN_MAX: Duration = Duration::from_secs(10);
-const TURN_POLL: Duration = Duration::from_millis(200);
+const TURN_POLL: Duration = Duration::from_millis(100);
 
 /// Follows the mesh's settings.
 #[derive(Default)]

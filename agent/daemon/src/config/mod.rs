@@ -107,7 +107,11 @@ pub async fn answer_request(
 ) -> Result<AppliedConfig, Refusal> {
     let refused = |error: anyhow::Error| Refusal::new(REFUSED, &format!("{error:#}"));
     match request {
-        ConfigRequest::State => return Ok(read_applied_state(node).await),
+        ConfigRequest::State => {
+            // The caller may be waiting for a new version.
+            node.config.woken.notify_one();
+            return Ok(read_applied_state(node).await);
+        }
         ConfigRequest::Check(config) => trial::try_version(node, &config).await?,
         ConfigRequest::Restart => drop(restart::on_request(node, false).await.map_err(refused)?),
     }

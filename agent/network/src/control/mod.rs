@@ -37,6 +37,9 @@ pub trait ControlHost: Send + Sync + 'static {
     /// The newest report, and each one after it.
     fn status(&self) -> watch::Receiver<Arc<StatusReport>>;
 
+    /// Returns when the newest report is of an observation that began after the call, or when that has taken too long.
+    async fn refresh_status(&self) {}
+
     /// The journal of events.
     fn events(&self) -> &Events;
 

@@ -155,6 +155,7 @@ impl Control for Service {
         &self,
         _: Request<wire::StatusRequest>,
     ) -> Result<Response<Self::WatchStatusStream>, Status> {
+        self.host.refresh_status().await;
         let mut reports = self.host.status();
         reports.mark_changed();
         Ok(Response::new(Feed::new(

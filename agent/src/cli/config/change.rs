@@ -19,7 +19,7 @@ use tokio::time::{sleep, timeout};
 
 /// The agents restart one after the other for some settings.
 const APPLIED_MAX: Duration = Duration::from_secs(90);
-const POLL: Duration = Duration::from_millis(300);
+const POLL: Duration = Duration::from_millis(150);
 
 fn configuration_error(text: String) -> CommandFailure {
     CommandFailure::new(Exit::Configuration, text)
