@@ -79,13 +79,14 @@ async fn order_batch<H: Rows>(
     Ok(join_all(orders).await.into_iter().flatten().collect())
 }
 
-/// Repairs the rows in concurrent batches, and then resolves the collisions of all.
+/// Repairs the rows in concurrent batches, and then resolves the collisions of all. If there are any, it returns whether this node has
+/// got the table's claim, which the caller must release.
 pub(super) async fn repair_all<H: Rows>(
     host: &H,
     table: &str,
     wrong: &[DivergentRow],
     round: &mut CheckedTable,
-) -> Result<(), ComparisonFailure> {
+) -> Result<Option<bool>, ComparisonFailure> {
     let keys = Vec::from_iter(wrong.iter().map(|one| one.key.clone()));
     let (mut rest, mut orders) = (wrong, Vec::new());
     for batch in split_into_batches(&keys) {
@@ -117,19 +118,14 @@ pub(super) async fn repair_all<H: Rows>(
         collisions.extend((!blocked.is_empty()).then_some((one, blocked)));
     }
     if collisions.is_empty() {
-        return Ok(());
+        return Ok(None);
     }
-    if claim_all(
-        host,
-        table,
-        Claim::Acquire(host.patience().limit(ORDER_MAX)),
-    )
-    .await?
-    {
-        // After an error a repair may still be in transit, so the claim has to expire.
+    let claim = Claim::Acquire(host.patience().limit(ORDER_MAX));
+    let is_granted = claim_all(host, table, claim).await?;
+    if is_granted {
         resolve_all(host, table, collisions, round).await?;
     }
-    claim_all(host, table, Claim::Release).await.map(drop)
+    Ok(Some(is_granted))
 }
 
 /// Collisions that have a row in common are resolved one after the other, and all others together.

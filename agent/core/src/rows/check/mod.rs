@@ -6,6 +6,7 @@ mod reading;
 
 use super::RowState;
 use super::changing::find_missed;
+use super::claims::{Claim, claim_all};
 use super::repair::{DivergentRow, repair_all};
 use super::rule::{Reason, RowResolution, from_healthy_node, resolve_by_node, resolve_row};
 use crate::verify::{KEYS_MAX, Key, TABLES_AT_ONCE, split_into_batches};
@@ -47,6 +48,8 @@ pub struct CheckedTable {
     pub outlived: BTreeMap<Key, Key>,
     /// Why the table could not be checked to the end.
     pub failed: Option<String>,
+    /// Were rows left untried, because another node decides the table's collisions? It has most likely queued the same rows.
+    pub has_yielded: bool,
 }
 
 /// Checks the rows with these keys, and repairs them where `repair` says so.
@@ -233,7 +236,13 @@ impl TableCheck<'_> {
         let mut keys: Vec<Key> = unlike.keys().cloned().collect();
         keys.sort_by_cached_key(|key| Reverse(newest(key)));
         let (mut batches, mut at_once) = (split_into_batches(&keys), 1);
+        let mut is_granted = None;
         while !batches.is_empty() {
+            if is_granted == Some(false) {
+                round.has_yielded = true;
+                round.open.extend(batches.concat());
+                break;
+            }
             let some = Vec::from_iter(batches.drain(..at_once.min(batches.len()))).concat();
             let wrong = confirm_differences(host, table, unlike, (&some, repair), round).await?;
             let is_doubtful = |it: &DivergentRow| {
@@ -247,13 +256,17 @@ impl TableCheck<'_> {
             }
             match repair {
                 true if wrong.is_empty() => {}
-                true => repair_all(host, table, &wrong, round).await?,
+                true => is_granted = repair_all(host, table, &wrong, round).await?.or(is_granted),
                 false => round.open.extend(wrong.into_iter().map(|one| one.key)),
             }
             at_once = match !batches.is_empty() && host.take_congestion() {
                 true => at_once.div_ceil(2),
                 false => BATCHES_AT_ONCE.min(at_once * 2),
             };
+        }
+        // After an error a repair may still be in transit, so the claim has to expire.
+        if is_granted.is_some() {
+            claim_all(host, table, Claim::Release).await?;
         }
         Ok(())
     }

@@ -338,7 +338,7 @@ async fn check_queue(
     } else {
         check_round(node, participants, rows, state).await?
     };
-    if left != Remaining::Open && !tables.is_empty() {
+    if !matches!(left, Remaining::Open | Remaining::Yielded) && !tables.is_empty() {
         let ordered = Vec::from_iter(tables.iter().filter(|it| it.ordered.is_some()).cloned());
         node.postgres.rows.end_orders(&ordered).await?;
         whole_tables::compare_queued(participants, tables).await?;
@@ -346,6 +346,7 @@ async fn check_queue(
     }
     Ok(match left {
         Remaining::AwaitingOperator => FOR_PEOPLE,
+        Remaining::Yielded => REST,
         Remaining::Open | Remaining::Equal if pending > 0 => REST,
         Remaining::Open | Remaining::Equal if backlog => Duration::ZERO,
         Remaining::Open | Remaining::Equal => SOON,
@@ -357,6 +358,8 @@ async fn check_queue(
 enum Remaining {
     /// Rows that are not the same yet.
     Open,
+    /// The same, while another node works on them.
+    Yielded,
     /// Only rows that wait for an operator.
     AwaitingOperator,
     /// Rows that are the same everywhere, until orders to repair them have ended.
@@ -469,6 +472,7 @@ async fn check_round(
     }
     conclude_round(participants, exact, &rounds, &mut state.failing).await?;
     Ok(match rounds.values().all(CheckedTable::awaits_operator) {
+        false if rounds.values().any(|it| it.has_yielded) => Remaining::Yielded,
         false => Remaining::Open,
         true if rounds.values().any(CheckedTable::has_problems) => Remaining::AwaitingOperator,
         true => Remaining::Equal,
@@ -497,6 +501,7 @@ async fn conclude_round(
             Some(QueueOutcome::OrdersOver) if !awaited => settled.push(one),
             Some(QueueOutcome::Goes) => settled.push(one),
             Some(QueueOutcome::OrdersOver) => over.push(one),
+            None if round.is_some_and(|it| it.has_yielded) => {}
             Some(QueueOutcome::Stays) | None => open.push(one),
         }
     }
