@@ -318,8 +318,13 @@ async fn own_deletes(
     others: &[(usize, Key)],
 ) -> Result<BTreeMap<usize, OwnDelete>, SqlError> {
     let (any, sql) = (sql!("has_queued_rows"), sql!("own_deletes_of"));
-    if !scalar::<bool>(any.name, &session.row(&any, &[&table]).await?)? {
-        return Ok(BTreeMap::new());
+    let whole = session.row(&any, &[&table]).await?;
+    if !column::<bool>(any.name, &whole, "has_more")? {
+        let entry = OwnDelete {
+            ordered: column(any.name, &whole, "ordered")?,
+            ..OwnDelete::default()
+        };
+        return Ok((0..keys.len()).map(|index| (index, entry)).collect());
     }
     let others = others.iter().map(|(place, key)| (*place, key));
     let (places, keys): (Vec<usize>, Vec<&Key>) = keys.iter().enumerate().chain(others).unzip();

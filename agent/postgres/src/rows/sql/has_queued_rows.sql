@@ -1,3 +1,6 @@
--- Can own_deletes_of.sql find anything for the table $1? Planning that statement takes longer than this one. Reads only.
-SELECT (SELECT true FROM pgaa.suspects AS q WHERE q.relation = $1 ORDER BY q.digest LIMIT 1) IS NOT NULL
-       OR EXISTS (SELECT FROM pgaa.conflict_inbox AS i WHERE i.suspects IS NOT NULL)
+-- Are repairs of the whole table $1 ordered, and can own_deletes_of.sql find anything else? That statement takes far longer. Reads only.
+SELECT EXISTS (SELECT FROM pgaa.suspects AS q WHERE q.relation = $1 AND q.digest = pgaa.whole_table_digest() AND q.ordered_at IS NOT NULL) AS ordered,
+       (SELECT true FROM pgaa.suspects AS q
+         WHERE q.relation = $1 AND (q.digest <> pgaa.whole_table_digest() OR q.deleted_at IS NOT NULL OR q.skipped_at IS NOT NULL)
+         ORDER BY q.digest LIMIT 1) IS NOT NULL
+       OR EXISTS (SELECT FROM pgaa.conflict_inbox AS i WHERE i.suspects IS NOT NULL) AS has_more
