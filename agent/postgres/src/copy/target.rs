@@ -93,7 +93,7 @@ impl Drop for SuspendedObservation<'_> {
 
 impl Copier {
     /// Until the result is dropped, changes of the catalog don't make the agent read the schema again. With thousands of tables
-    /// that would take as long as the copy.
+    /// that would take as long as a copy, or a division of their sequences.
     #[must_use]
     pub fn suspend_schema_observation(&self) -> SuspendedObservation<'_> {
         self.pool.is_copying.store(true, Relaxed);

@@ -48,8 +48,8 @@ impl Home {
                 session.row(&end, &[&DIVIDED]).await?;
             }
             session.commit().await?;
-            self.pool.note_change();
             if rest.is_empty() {
+                self.pool.note_change();
                 return Ok(());
             }
         }

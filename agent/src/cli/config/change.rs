@@ -15,11 +15,12 @@ use std::io::{self, IsTerminal};
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 /// The agents restart one after the other for some settings.
 const APPLIED_MAX: Duration = Duration::from_secs(90);
 const POLL: Duration = Duration::from_millis(150);
+const POLL_MAX: Duration = Duration::from_secs(1);
 
 fn configuration_error(text: String) -> CommandFailure {
     CommandFailure::new(Exit::Configuration, text)
@@ -131,8 +132,10 @@ pub(super) async fn await_version(global: &Global, version: u64) -> Vec<MemberCo
         |it: &MemberConfig| it.is_up && !has_version(it, version) || pending_writes(it).is_some();
     let mut members = Vec::new();
     let applied = async {
+        let began = Instant::now();
         while members.is_empty() || members.iter().any(is_awaited) {
-            sleep(POLL).await;
+            // Each question makes all servers read their settings.
+            sleep((began.elapsed() / 10).clamp(POLL, POLL_MAX)).await;
             // This node's agent may be restarting.
             members = fetch_states(global).await.unwrap_or_default();
         }

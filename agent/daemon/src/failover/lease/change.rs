@@ -111,6 +111,7 @@ async fn release(node: &FailoverContext, former: &WriteSettings) -> anyhow::Resu
 
 async fn take_own_ranges(node: &FailoverContext, release: &Release) -> anyhow::Result<()> {
     let home = &node.postgres.home;
+    let _suspended = node.postgres.copier.suspend_schema_observation();
     if release.divider == Some(node.id()) && !home.has_divided_sequences().await? {
         let why = "it gives each node its own range of the sequences".to_owned();
         node.home_lease.update_change(|it| it.why = why);

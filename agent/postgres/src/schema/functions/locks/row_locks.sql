@@ -49,12 +49,14 @@ $function$;
 CREATE OR REPLACE FUNCTION pgaa.lock_state(starts boolean) RETURNS text LANGUAGE plpgsql STRICT AS 'BEGIN RETURN NULL; END';
 
 -- Has ALTER DATABASE turned the locks off, or with `for_any_role` also ALTER ROLE? The mesh's own processes ignore such settings.
-CREATE OR REPLACE FUNCTION pgaa.are_row_locks_off(for_any_role boolean) RETURNS boolean LANGUAGE sql STABLE AS $function$
-SELECT EXISTS (
-    SELECT FROM pg_catalog.pg_db_role_setting AS s CROSS JOIN LATERAL pg_catalog.unnest(s.setconfig) AS c(setting)
-     WHERE (s.setrole = 0 OR for_any_role)
-       AND s.setdatabase IN (0, (SELECT d.oid FROM pg_catalog.pg_database AS d WHERE d.datname = pg_catalog.current_database()))
-       AND c.setting ~* '^pgaa[.]row_locks=(of|f|n|0)')
+CREATE OR REPLACE FUNCTION pgaa.are_row_locks_off(for_any_role boolean) RETURNS boolean LANGUAGE plpgsql STABLE AS $function$
+BEGIN
+    RETURN EXISTS (
+        SELECT FROM pg_catalog.pg_db_role_setting AS s CROSS JOIN LATERAL pg_catalog.unnest(s.setconfig) AS c(setting)
+         WHERE (s.setrole = 0 OR for_any_role)
+           AND s.setdatabase IN (0, (SELECT d.oid FROM pg_catalog.pg_database AS d WHERE d.datname = pg_catalog.current_database()))
+           AND c.setting ~* '^pgaa[.]row_locks=(of|f|n|0)');
+END
 $function$;
 
 -- That report, with the names of the nodes. The agent passes it on to `status`.
