@@ -329,13 +329,14 @@ impl Session {
             .await
     }
 
-    /// Runs a query that the server itself has written (see [`Session::generate_statements`]).
+    /// Runs a query that the server itself has written (see [`Session::generate_statements`]). Several may be awaited at once: they are pipelined.
     pub(crate) async fn query_generated(
         &self,
         what: &'static str,
         text: &str,
     ) -> Result<Vec<Row>, SqlError> {
-        self.with_timeout(what, self.client.query(text, &[])).await
+        self.with_timeout(what, self.client.query_typed(text, &[]))
+            .await
     }
 
     /// Runs a query that the server itself has written, with values.

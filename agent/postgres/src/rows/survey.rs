@@ -7,6 +7,7 @@ use super::queries::{WHAT, unexpected_result};
 use crate::client::error::SqlError;
 use crate::client::purpose::Purpose;
 use crate::client::session::{Session, column, sql};
+use futures_util::future::join_all;
 use pgaa_core::verify::{Digest, Range};
 use std::collections::{BTreeMap, BTreeSet};
 use tokio_postgres::Row;
@@ -38,20 +39,20 @@ impl Rows {
         tables: &[String],
     ) -> Result<BTreeMap<String, (ComparedTable, Digest)>, SqlError> {
         let session = self.pool.take(Purpose::Compare).await?;
-        let mut digests = BTreeMap::new();
-        for table in read_small_tables(&session, tables).await? {
-            let row = session
-                .query_generated(WHAT, column(WHAT, &table, "digest_query")?)
-                .await?
-                .pop();
+        let (session, found) = (&session, read_small_tables(&session, tables).await?);
+        let digest = |table: Row| async move {
+            let query = column(WHAT, &table, "digest_query")?;
+            let row = session.query_generated(WHAT, query).await?.pop();
             let row = row.ok_or_else(|| unexpected_result("no row".to_owned()))?;
-            let shape = column(WHAT, &table, "shape")?;
-            digests.insert(
-                column(WHAT, &table, "name")?,
-                (shape, super::compare::read_digest(&row)?),
+            let digest = (
+                column(WHAT, &table, "shape")?,
+                super::compare::read_digest(&row)?,
             );
-        }
-        Ok(digests)
+            Ok((column(WHAT, &table, "name")?, digest))
+        };
+        // After an early return, the session would still have queries in flight.
+        let digests = join_all(found.into_iter().map(digest)).await;
+        digests.into_iter().collect()
     }
 
     /// Selects the tables that are small and violate no foreign key.
