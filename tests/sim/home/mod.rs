@@ -307,9 +307,9 @@ fn interrupted_hand_over(seed: u64, traced: bool) -> Run {
 }
 
 #[test]
-fn a_successor_that_is_cut_off_does_not_complete_its_claim() {
+fn a_successor_that_is_cut_off_does_not_complete_its_bid() {
     try_all(
-        "a_successor_that_is_cut_off_does_not_complete_its_claim",
+        "a_successor_that_is_cut_off_does_not_complete_its_bid",
         &[],
         100,
         interrupted_hand_over,

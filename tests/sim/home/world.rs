@@ -413,15 +413,15 @@ fn describe(message: Option<&HomeMessage>) -> String {
         format!("{}@{}", tenure.ordinal - 1, tenure.term)
     };
     let homes = message.iter().flat_map(|it| &it.homes).map(|(key, it)| {
-        let acknowledged = it.acknowledgement.map(|it| (short(it.claim), it.is_closed));
+        let acknowledged = it.acknowledgement.map(|it| (short(it.bid), it.is_closed));
         let flags = [(it.is_serving, " serves"), (it.is_unfenced, " unfenced")]
             .map(|(is, word)| if is { word } else { "" });
         (
             key,
             format!(
-                "{:?} claim {:?} ack {acknowledged:?}{}",
+                "{:?} bid {:?} ack {acknowledged:?}{}",
                 it.latest.map(short),
-                it.claim.map(short),
+                it.bid.map(short),
                 flags.concat()
             ),
         )

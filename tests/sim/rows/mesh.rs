@@ -6,8 +6,8 @@ use crate::seeds::Tally;
 use pgaa_core::deadline::Patience;
 use pgaa_core::ids::NodeId;
 use pgaa_core::rows::{
-    CheckedTable, Claim, ComparisonFailure, Content, ORDER_MAX, QueueOutcome, ReadTime, Repair,
-    RepairOutcome, RowState, Rows, check_rows, queue_outcome,
+    CheckedTable, CollisionLease, ComparisonFailure, Content, ORDER_MAX, QueueOutcome, ReadTime,
+    Repair, RepairOutcome, RowState, Rows, check_rows, queue_outcome,
 };
 use pgaa_core::time::Mono;
 use pgaa_core::verify::Key;
@@ -114,11 +114,11 @@ impl Rows for Mesh {
         self.patience
     }
 
-    async fn claim(
+    async fn lease(
         &self,
         of: NodeId,
         table: &str,
-        claim: Claim,
+        lease: CollisionLease,
     ) -> Result<bool, ComparisonFailure> {
         self.travel().await;
         others().await;
@@ -126,8 +126,8 @@ impl Rows for Mesh {
         answers(&world, place(of))?;
         let now = Mono(world.moment().at_ms);
         Ok(world.nodes[place(of)]
-            .claims
-            .answer(table, self.me(), claim, now))
+            .leases
+            .answer(table, self.me(), lease, now))
     }
 
     async fn ordering(

@@ -117,7 +117,7 @@ pub struct Node {
     /// How much of each other node's changes it has applied.
     applied: BTreeMap<usize, usize>,
     pub ordering: ordered::Ordering,
-    pub claims: pgaa_core::rows::CollisionClaims,
+    pub leases: pgaa_core::rows::CollisionLeases,
     pub patience: pgaa_core::deadline::Patience,
 }
 

@@ -1,4 +1,4 @@
-//! One machine: a server whose transactions change the schema, and an agent that votes and claims the
+//! One machine: a server whose transactions change the schema, and an agent that votes and requests the
 //! lease by the code that ships.
 //!
 //! The server is a model: who uses the lease, what was committed, and what has arrived of others.
@@ -6,8 +6,8 @@
 use super::oracle::{Oracle, Valid};
 use crate::world::{Program, Turn};
 use pgaa_core::ids::{NodeId, Ordinal};
-use pgaa_core::schema::lease::claim::{
-    FoundLease, LeaseAction, LeaseClaim, LeaseObservation, LeaseVoters,
+use pgaa_core::schema::lease::client::{
+    FoundLease, LeaseAction, LeaseClient, LeaseObservation, LeaseVoters,
 };
 use pgaa_core::schema::lease::voter::{Granted, Voter, VoterContext};
 use pgaa_core::schema::lease::{Announcement, RequestKind, SchemaRequest, SchemaResponse, Term};
@@ -85,7 +85,7 @@ struct Transaction {
 
 pub struct Machine {
     disk: Disk,
-    claim: LeaseClaim,
+    client: LeaseClient,
     voter: Voter,
     transactions: Vec<Transaction>,
     used: bool,
@@ -148,17 +148,17 @@ impl Disk {
 }
 
 impl Machine {
-    fn start(disk: &Disk, now: Mono) -> (LeaseClaim, Voter) {
+    fn start(disk: &Disk, now: Mono) -> (LeaseClient, Voter) {
         let clock = disk.clock(now);
         let open = disk.last.0 > 0 && disk.marks.get(&disk.last.holder()) < Some(&disk.last);
         let found = open.then_some(FoundLease {
             term: disk.last,
             until: disk.until,
         });
-        let claim = LeaseClaim::start(disk.last, found, clock);
+        let client = LeaseClient::start(disk.last, found, clock);
         let mut voter = Voter::start(disk.granted.clone(), clock);
         voter.note_last(disk.last);
-        (claim, voter)
+        (client, voter)
     }
 
     /// A transaction begins that changes the schema.
@@ -315,7 +315,7 @@ impl Machine {
                 transaction.known_to.insert(from);
             }
         }
-        self.claim.note_answered(from, asked, answer);
+        self.client.note_answered(from, asked, answer);
     }
 
     fn write(&mut self, turn: &mut Turn<'_, Machine>, entry: Entry) {
@@ -363,13 +363,13 @@ impl Machine {
             self.disk.until = Mono(0);
             turn.shared.valid.remove(&turn.machine);
             self.write(turn, Entry::Mark(term));
-            let deed = self.with_circle(turn, |claim, circle, _| {
-                claim.note_ended(term, circle, clock)
+            let deed = self.with_circle(turn, |client, circle, _| {
+                client.note_ended(term, circle, clock)
             });
             self.perform(turn, deed);
         } else if until <= turn.now {
             self.fence = None;
-            self.claim.still_used(clock);
+            self.client.still_used(clock);
             self.serve(turn);
         }
     }
@@ -377,7 +377,7 @@ impl Machine {
     fn with_circle<T>(
         &mut self,
         turn: &Turn<'_, Machine>,
-        work: impl FnOnce(&mut LeaseClaim, &LeaseVoters<'_>, &LeaseObservation) -> T,
+        work: impl FnOnce(&mut LeaseClient, &LeaseVoters<'_>, &LeaseObservation) -> T,
     ) -> T {
         let reachable = turn.shared.reachable(turn.machine, turn.links);
         let look = LeaseObservation {
@@ -402,16 +402,16 @@ impl Machine {
             newest: self.voter.granted().term,
             awaited: self.voter.is_awaited(id(turn.machine), clock),
         };
-        work(&mut self.claim, &circle, &look)
+        work(&mut self.client, &circle, &look)
     }
 
     fn step(&mut self, turn: &mut Turn<'_, Machine>) {
         let clock = self.disk.clock(turn.now);
-        let (deeds, wake) = self.with_circle(turn, |claim, circle, look| {
-            let deeds = claim.step(look, circle, clock);
-            (deeds, claim.next_wake(look, circle, clock))
+        let (deeds, wake) = self.with_circle(turn, |client, circle, look| {
+            let deeds = client.step(look, circle, clock);
+            (deeds, client.next_wake(look, circle, clock))
         });
-        self.voter.note_last(self.claim.last());
+        self.voter.note_last(self.client.last());
         self.used = false;
         let wake = wake.map_or(u64::MAX, |wake| self.disk.true_time(wake).0 + 1);
         self.look = Mono(wake.max(turn.now.0 + 1));
@@ -477,7 +477,7 @@ impl Machine {
         let around = VoterContext {
             joiner: self.joiner,
             members: &members,
-            able: self.claim.is_settled(),
+            able: self.client.is_settled(),
         };
         let answer = self
             .voter
@@ -509,12 +509,12 @@ impl Program for Machine {
     }
 
     fn boot(turn: &mut Turn<'_, Self>) -> Self {
-        let (claim, voter) = Machine::start(turn.disk, turn.now);
+        let (client, voter) = Machine::start(turn.disk, turn.now);
         turn.shared.down.remove(&turn.machine);
         turn.wake_at(Mono(turn.now.0 + 1));
         Machine {
             disk: turn.disk.clone(),
-            claim,
+            client,
             voter,
             transactions: Vec::new(),
             used: false,
@@ -530,7 +530,7 @@ impl Program for Machine {
     fn wake(&mut self, turn: &mut Turn<'_, Self>) {
         if self.away.0 > 0 && self.away <= turn.now {
             self.away = Mono(0);
-            (self.claim, self.voter) = Machine::start(&self.disk, turn.now);
+            (self.client, self.voter) = Machine::start(&self.disk, turn.now);
         }
         self.go_on(turn);
     }
@@ -542,7 +542,7 @@ impl Program for Machine {
             Message::Ask(ask, asked) if agent => {
                 let answer = self.vote(turn, id(sender), &ask);
                 if ask.kind.ends_lease() {
-                    self.claim.note_release();
+                    self.client.note_release();
                 }
                 if !matches!(ask.kind, RequestKind::Return { .. }) {
                     turn.send(from, Message::Answer((ask.term, asked), answer));

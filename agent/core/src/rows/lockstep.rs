@@ -3,7 +3,7 @@
 //! Each is resolved as if it were alone. Its calls wait here until no other one can continue, and are then sent together.
 
 use super::check::{ComparisonFailure, Content, Repair, RepairOutcome, Rows};
-use super::claims::{Claim, claim_all};
+use super::collision_lease::{CollisionLease, request_lease};
 use super::{ReadTime, RowState};
 use crate::deadline::Patience;
 use crate::ids::NodeId;
@@ -140,7 +140,7 @@ impl<'a, H: Rows> Lockstep<'a, H> {
             .fetches
             .send(|node, versions| async move { host.fetch(node, table, &versions).await });
         let orderings = self.orderings.send(|valid, keys| async move {
-            if !claim_all(host, table, Claim::Renew(valid)).await? {
+            if !request_lease(host, table, CollisionLease::Renew(valid)).await? {
                 return Err(ComparisonFailure(
                     "another node has taken over its collisions".to_owned(),
                 ));

@@ -8,8 +8,8 @@
 
 mod changing;
 mod check;
-mod claims;
 mod collision;
+mod collision_lease;
 mod collision_rule;
 mod decoded;
 mod departing;
@@ -27,7 +27,7 @@ pub use check::{
     CheckedTable, Collision, ComparisonFailure, Content, Repair, RepairOutcome, RightVersion,
     RowValues, Rows, ValuePart, Winner, check_rows,
 };
-pub use claims::{Claim, CollisionClaims};
+pub use collision_lease::{CollisionLease, CollisionLeases};
 pub use collision_rule::{key_of, wins_collision};
 pub use decoded::{DecodedChange, DecodedRow, decode_removal, decode_write};
 pub use departing::rows_that_need_me;

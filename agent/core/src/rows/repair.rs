@@ -3,8 +3,8 @@
 //! Must not decide which version is right: `rule` does.
 
 use super::check::{CheckedTable, ComparisonFailure, Repair, RepairOutcome, RightVersion, Rows};
-use super::claims::{Claim, claim_all};
 use super::collision::{BlockedRepair, Resolution, resolve_collision};
+use super::collision_lease::{CollisionLease, request_lease};
 use super::lockstep::Lockstep;
 use super::rule::RowResolution;
 use super::{ANY_VERSION, LARGE_ORDER_MAX, ORDER_MAX, ReadTime, RowState, Version};
@@ -80,7 +80,7 @@ async fn order_batch<H: Rows>(
 }
 
 /// Repairs the rows in concurrent batches, and then resolves the collisions of all. If there are any, it returns whether this node has
-/// got the table's claim, which the caller must release.
+/// got the table's lease, which the caller must release.
 pub(super) async fn repair_all<H: Rows>(
     host: &H,
     table: &str,
@@ -120,8 +120,8 @@ pub(super) async fn repair_all<H: Rows>(
     if collisions.is_empty() {
         return Ok(None);
     }
-    let claim = Claim::Acquire(host.patience().limit(ORDER_MAX));
-    let is_granted = claim_all(host, table, claim).await?;
+    let lease = CollisionLease::Acquire(host.patience().limit(ORDER_MAX));
+    let is_granted = request_lease(host, table, lease).await?;
     if is_granted {
         resolve_all(host, table, collisions, round).await?;
     }

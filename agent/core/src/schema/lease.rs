@@ -1,11 +1,11 @@
 //! The schema lease: at most one node of the mesh changes the schema at a time.
 //!
-//! A majority of the members gives it. [`voter`] decides what a member grants, [`claim`] when a node
+//! A majority of the members gives it. [`voter`] decides what a member grants, [`client`] when a node
 //! asks, renews and gives back. Durations count on each node's own clock; no two clocks are compared.
 //! Must not know how messages travel, nor how transactions are kept from using the lease.
 
 mod arrival;
-pub mod claim;
+pub mod client;
 pub mod voter;
 
 #[cfg(test)]

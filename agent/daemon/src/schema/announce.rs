@@ -2,7 +2,7 @@
 //!
 //! It runs beside the lease's keeper, which may be waiting for that very transaction.
 
-use super::lease::{ClaimContext, vote_of};
+use super::lease::{MemberContext, vote_of};
 use super::report::{in_words, missing_majority};
 use crate::state::context::SchemaContext;
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -63,7 +63,7 @@ async fn explain_wait(node: &SchemaContext) -> anyhow::Result<()> {
 }
 
 async fn store_on_majority(node: &Arc<SchemaContext>, announcement: Announcement) -> bool {
-    let (context, now) = (ClaimContext::of(node), node.clocks.mono());
+    let (context, now) = (MemberContext::of(node), node.clocks.mono());
     let voters = node
         .schema
         .votes

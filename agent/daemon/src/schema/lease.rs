@@ -1,5 +1,5 @@
 //! Gets the schema lease when a transaction of this node needs it, and gives it back (see
-//! `pgaa_core::schema::lease::claim`, which decides).
+//! `pgaa_core::schema::lease::client`, which decides).
 //!
 //! At rest it waits for its session to end and costs nothing. After an error it starts over by what
 //! the database shows.
@@ -16,8 +16,8 @@ use pgaa_core::cluster::record::NodeRecord;
 use pgaa_core::cluster::roster::Roster;
 use pgaa_core::cluster::state::NodeState;
 use pgaa_core::ids::{NodeId, Ordinal};
-use pgaa_core::schema::lease::claim::{
-    FoundLease, LeaseAction, LeaseClaim, LeaseObservation, LeaseVoters,
+use pgaa_core::schema::lease::client::{
+    FoundLease, LeaseAction, LeaseClient, LeaseObservation, LeaseVoters,
 };
 use pgaa_core::schema::lease::voter::Voter;
 use pgaa_core::schema::lease::{RequestKind, SchemaRequest, SchemaResponse, Term};
@@ -87,7 +87,7 @@ async fn serve_stage(node: &Arc<SchemaContext>, joins: &mut bool) -> anyhow::Res
     }
     *joins = !replicated;
     let mut keeper = LeaseKeeper::start(node).await?;
-    node.schema.votes.set_able(keeper.claim.is_settled());
+    node.schema.votes.set_able(keeper.client.is_settled());
     let announcing = announce_commits(node, keeper.held.subscribe());
     let keeping = async {
         loop {
@@ -103,7 +103,7 @@ async fn serve_stage(node: &Arc<SchemaContext>, joins: &mut bool) -> anyhow::Res
 
 struct LeaseKeeper<'a> {
     node: &'a Arc<SchemaContext>,
-    claim: LeaseClaim,
+    client: LeaseClient,
     observation: LeaseObservation,
     uses: i64,
     held: watch::Sender<Option<Term>>,
@@ -116,8 +116,8 @@ struct LeaseKeeper<'a> {
     answers: (mpsc::Sender<VoteReply>, mpsc::Receiver<VoteReply>),
 }
 
-/// The member data that the claim needs.
-pub(super) struct ClaimContext {
+/// The member data that the client needs.
+pub(super) struct MemberContext {
     ordinal: Ordinal,
     members: BTreeSet<NodeId>,
     without: BTreeSet<NodeId>,
@@ -125,8 +125,8 @@ pub(super) struct ClaimContext {
     reachable: BTreeMap<NodeId, Ordinal>,
 }
 
-impl ClaimContext {
-    pub(super) fn of(node: &SchemaContext) -> ClaimContext {
+impl MemberContext {
+    pub(super) fn of(node: &SchemaContext) -> MemberContext {
         let mut members = voting_members(node);
         members.insert(node.id());
         let ordinals = node
@@ -135,7 +135,7 @@ impl ClaimContext {
         let followed = ordinals.unwrap_or_default();
         let mut reachable = followed.clone();
         reachable.retain(|member, _| !is_absent(node, *member));
-        ClaimContext {
+        MemberContext {
             ordinal: node.cluster.lifecycle().ordinal.unwrap_or(Ordinal(0)),
             members,
             without: waived_members(node),
@@ -170,7 +170,7 @@ impl<'a> LeaseKeeper<'a> {
         });
         Ok(LeaseKeeper {
             node,
-            claim: LeaseClaim::start(observation.last, open, now),
+            client: LeaseClient::start(observation.last, open, now),
             observation: LeaseObservation::default(),
             uses: observation.uses,
             held: watch::Sender::new(None),
@@ -186,29 +186,29 @@ impl<'a> LeaseKeeper<'a> {
     async fn run_once(&mut self) -> anyhow::Result<()> {
         // While the end of a transaction was awaited nobody has listened, and without these the lease runs out.
         while let Ok((from, asked, answer)) = self.answers.1.try_recv() {
-            self.claim.note_answered(from, asked, answer);
+            self.client.note_answered(from, asked, answer);
         }
-        let around = ClaimContext::of(self.node);
+        let around = MemberContext::of(self.node);
         self.observe(&around).await?;
         let (me, now) = (self.node.id(), self.node.clocks.mono());
         let (participants, deeds) = self.node.schema.votes.with_voter(|voter| {
             let participants = around.participants(me, voter, now);
-            let deeds = self.claim.step(&self.observation, &participants, now);
-            voter.note_last(self.claim.last());
+            let deeds = self.client.step(&self.observation, &participants, now);
+            voter.note_last(self.client.last());
             (participants, deeds)
         });
-        self.held.send_replace(self.claim.held_term());
+        self.held.send_replace(self.client.held_term());
         let ended = deeds
             .iter()
             .any(|action| matches!(action, LeaseAction::End { .. }));
         for action in deeds {
             self.perform(action, &participants).await?;
         }
-        self.node.schema.votes.set_able(self.claim.is_settled());
-        self.held.send_replace(self.claim.held_term());
+        self.node.schema.votes.set_able(self.client.is_settled());
+        self.held.send_replace(self.client.held_term());
         self.publish_state().await?;
         let now = self.node.clocks.mono();
-        let wake = self.claim.next_wake(&self.observation, &participants, now);
+        let wake = self.client.next_wake(&self.observation, &participants, now);
         if ended {
             return Ok(());
         }
@@ -221,7 +221,7 @@ impl<'a> LeaseKeeper<'a> {
         Ok(())
     }
 
-    async fn observe(&mut self, around: &ClaimContext) -> anyhow::Result<()> {
+    async fn observe(&mut self, around: &MemberContext) -> anyhow::Result<()> {
         let holders: Vec<Ordinal> = around.followed.values().copied().collect();
         let observation = self
             .node
@@ -264,11 +264,11 @@ impl<'a> LeaseKeeper<'a> {
                 self.node.cluster.changed.notify_one();
             }
             () = self.node.schema.votes.awaited.notified() => {}
-            () = self.node.schema.votes.freed.notified() => self.claim.note_release(),
+            () = self.node.schema.votes.freed.notified() => self.client.note_release(),
             heard = self.answers.1.recv() => {
                 let more = std::iter::from_fn(|| self.answers.1.try_recv().ok());
                 for (from, asked, answer) in heard.into_iter().chain(more) {
-                    self.claim.note_answered(from, asked, answer);
+                    self.client.note_answered(from, asked, answer);
                 }
             }
         }
@@ -297,13 +297,13 @@ impl<'a> LeaseKeeper<'a> {
                 }
                 if sql.ddl.end_schema_lease(node.id(), term).await? {
                     let given_back = self
-                        .claim
+                        .client
                         .note_ended(term, participants, node.clocks.mono());
                     if let LeaseAction::Request(request) = given_back {
                         self.send_request(&request);
                     }
                 } else {
-                    self.claim.still_used(node.clocks.mono());
+                    self.client.still_used(node.clocks.mono());
                 }
                 if lost {
                     let text = "the schema lease ran out, because too few members answered: the \
@@ -328,7 +328,7 @@ impl<'a> LeaseKeeper<'a> {
                 if let Some(answer) = vote_of(&node, member, &request).await
                     && !matches!(request.kind, RequestKind::Return { .. })
                 {
-                    // Nobody listens any more when the claim has started over.
+                    // Nobody listens any more when the client has started over.
                     let _ = heard.send((member, asked, answer)).await;
                 }
             });
@@ -338,7 +338,7 @@ impl<'a> LeaseKeeper<'a> {
     /// Tells those who wait why the lease does not come, and `status` who uses it.
     async fn publish_state(&mut self) -> anyhow::Result<()> {
         let (node, now) = (self.node, self.node.clocks.mono());
-        let obstacle = self.claim.obstacle().filter(|_| self.observation.waiting);
+        let obstacle = self.client.obstacle().filter(|_| self.observation.waiting);
         node.schema.votes.obstacle.send_replace(obstacle.cloned());
         if self
             .reported_at
@@ -346,7 +346,7 @@ impl<'a> LeaseKeeper<'a> {
         {
             return Ok(());
         }
-        if self.claim.held_term().is_some() {
+        if self.client.held_term().is_some() {
             self.reported_at = Some(now);
             node.schema
                 .votes

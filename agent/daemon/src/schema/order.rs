@@ -16,7 +16,7 @@ use pgaa_core::cluster::state::NodeState;
 use pgaa_core::conflicts::stuck::StuckEdges;
 use pgaa_core::ids::NodeId;
 use pgaa_core::observed::ApplyFailure;
-use pgaa_core::schema::lease::claim::LeaseObstacle;
+use pgaa_core::schema::lease::client::LeaseObstacle;
 use pgaa_core::schema::order::{Diverged, SchemaDifference};
 use pgaa_postgres::SqlError;
 use std::sync::Arc;

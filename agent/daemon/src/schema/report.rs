@@ -12,7 +12,7 @@ use pgaa_core::cluster::roster::Roster;
 use pgaa_core::finding::{Finding, FindingCode, Health, Subject};
 use pgaa_core::ids::NodeId;
 use pgaa_core::quorum::majority_of;
-use pgaa_core::schema::lease::claim::LeaseObstacle;
+use pgaa_core::schema::lease::client::LeaseObstacle;
 use pgaa_network::control::ActOutcome;
 use std::collections::BTreeSet;
 use std::time::Duration;

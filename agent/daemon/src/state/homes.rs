@@ -51,7 +51,7 @@ impl PeerHomes {
         self.answered_at.is_some_and(|at| now.since(at) <= age_max)
     }
 
-    /// Do this node and the member hear each other? Otherwise neither would acknowledge the other's claim.
+    /// Do this node and the member hear each other? Otherwise neither would acknowledge the other's bid.
     pub fn is_heard(&self, pace: &HomePace, now: Mono) -> bool {
         let hears_us = self.envelope.hears_receiver || self.is_starting();
         self.has_answered(pace, now) && self.is_deciding && hears_us

@@ -35,7 +35,7 @@ pub struct RowState {
     /// The large row that is being repaired here, one at a time.
     large_row: tokio::sync::Mutex<Option<LargeRow>>,
     view: watch::Sender<RowsView>,
-    pub claims: parking_lot::Mutex<pgaa_core::rows::CollisionClaims>,
+    pub leases: parking_lot::Mutex<pgaa_core::rows::CollisionLeases>,
     settled: watch::Sender<Option<Mono>>,
     rows_aside: watch::Sender<Vec<(String, i64)>>,
     /// Notified when rows are queued for comparison.

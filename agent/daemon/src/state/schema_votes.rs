@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use pgaa_base::durable::{self, DiskMutex};
 use pgaa_core::cluster::reachability::Reach;
 use pgaa_core::ids::{ClusterId, NodeId};
-use pgaa_core::schema::lease::claim::LeaseObstacle;
+use pgaa_core::schema::lease::client::LeaseObstacle;
 use pgaa_core::schema::lease::voter::{Granted, Voter, VoterContext};
 use pgaa_core::schema::lease::{Denial, RequestKind, SchemaRequest, SchemaResponse, lease_voters};
 use pgaa_core::time::Mono;
@@ -21,7 +21,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 
-/// This node's vote, and what its own claim shares with it.
+/// This node's vote, and what its own client shares with it.
 #[derive(Debug)]
 pub struct SchemaVotes {
     path: PathBuf,
@@ -34,9 +34,9 @@ pub struct SchemaVotes {
     users: Mutex<Vec<String>>,
     /// Why a transaction of this node that waits for the lease doesn't get it.
     pub obstacle: watch::Sender<Option<LeaseObstacle>>,
-    /// Wakes the own claim: another node waits for this node's lease.
+    /// Wakes its own client: another node waits for this node's lease.
     pub awaited: Notify,
-    /// Wakes the own claim: another node has given the lease back, so it is worth asking at once.
+    /// Wakes its own client: another node has given the lease back, so it is worth asking at once.
     pub freed: Notify,
 }
 

@@ -255,7 +255,7 @@ pub enum RowCheckRequest {
     /// How many rows of all tables are still to be compared?
     Pending,
     /// This node asks for the right to decide the table's collisions.
-    Claim(NodeId, pgaa_core::rows::Claim),
+    Lease(NodeId, pgaa_core::rows::CollisionLease),
     /// About a table whose differences the row check can't decide.
     Keyless(KeylessCheckRequest),
 }
@@ -304,7 +304,7 @@ pub enum CheckAnswer {
     /// The number of pending entries.
     Pending(u64),
     /// Has the asking node the right to decide?
-    Claimed(bool),
+    Granted(bool),
 }
 
 /// The cluster's keys, as one member sends them to another. No `Debug`: they are secret.

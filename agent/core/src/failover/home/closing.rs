@@ -37,21 +37,21 @@ impl Home {
         let is_superseded = self
             .holder(inputs)
             .is_some_and(|it| !self.prefers(&inputs.me, it));
-        let yields = self.rival_claim(inputs) > self.claim.map(|it| it.tenure);
+        let yields = self.rival_bid(inputs) > self.bid.map(|it| it.tenure);
         !inputs.standing.can_serve() || self.lacks_majority(inputs) || is_superseded || yields
     }
 
-    /// Refuses the home's balancers and has their sessions ended. That is needed during a claim, and after another node has become the
+    /// Refuses the home's balancers and has their sessions ended. That is needed during a bid, and after another node has become the
     /// holder without fencing this node.
     pub fn make_way(&mut self, inputs: &HomeInputs<'_>, log: &mut BalancerLog) {
-        let (now, rival) = (inputs.now.mono, self.rival_claim(inputs));
+        let (now, rival) = (inputs.now.mono, self.rival_bid(inputs));
         if self.closed_for.is_some() && self.stored.latest >= self.closed_for {
             self.stored.is_unfenced &= self.is_holder(inputs);
             self.closed_for = None;
         }
         let is_replaced =
             self.stored.is_unfenced && self.holder(inputs).is_some_and(|it| self.is_served_by(it));
-        let own = self.claim.map(|it| it.tenure);
+        let own = self.bid.map(|it| it.tenure);
         self.acknowledgement = None;
         if self.serving.is_some() || rival.is_none() && own.is_none() && !is_replaced {
             self.closing = None;
@@ -71,15 +71,15 @@ impl Home {
         let is_refused = balancers.all(|(_, it)| it.is_turned_away(now))
             && now.since(self.started_at) >= FIRST_PROBES;
         let closing = match closing {
-            // If this node is the claimant, its sessions may stay.
+            // If this node is the bidder, its sessions may stay.
             Closing::Refusing { since } if is_refused && own.is_none() => {
                 self.end_sessions(since, now, log)
             }
             Closing::Refusing { .. } | Closing::Ending(_) | Closing::Closed => closing,
         };
         let is_closed = closing == Closing::Closed;
-        let claim = own.or(rival).filter(|_| is_refused || is_closed);
-        self.acknowledgement = claim.map(|claim| Acknowledgement { claim, is_closed });
+        let bid = own.or(rival).filter(|_| is_refused || is_closed);
+        self.acknowledgement = bid.map(|bid| Acknowledgement { bid, is_closed });
         self.closed_for = rival
             .filter(|_| is_closed && own.is_none())
             .or(self.closed_for);

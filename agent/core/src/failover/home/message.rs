@@ -37,10 +37,10 @@ impl fmt::Display for HomeKey {
     }
 }
 
-/// The period in which one node holds a home, or a node's claim to the next such period.
+/// The period in which one node holds a home, or a node's bid for the next such period.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tenure {
-    /// The term. It is higher than every term that the node knew when it made its claim.
+    /// The term. It is higher than every term that the node knew when it made its bid.
     pub term: u64,
     /// The node's ordinal. Of two tenures in one term, the lower ordinal wins.
     pub ordinal: u16,
@@ -86,11 +86,11 @@ impl Standing {
     }
 }
 
-/// A member's answer to a claim: how far the member has got in closing the home.
+/// A member's answer to a bid: how far the member has got in closing the home.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Acknowledgement {
-    /// The claim.
-    pub claim: Tenure,
+    /// The bid.
+    pub bid: Tenure,
     /// Have the sessions of the home's load balancers ended too? Otherwise the member has only turned those balancers away.
     pub is_closed: bool,
 }
@@ -100,9 +100,9 @@ pub struct Acknowledgement {
 pub struct HomeView {
     /// The latest tenure that the member knows. The node of that tenure is the *holder*.
     pub latest: Option<Tenure>,
-    /// Its own claim, while it takes the home over.
-    pub claim: Option<Tenure>,
-    /// Its answer to the highest claim of another member.
+    /// Its own bid, while it takes the home over.
+    pub bid: Option<Tenure>,
+    /// Its answer to the highest bid of another member.
     pub acknowledgement: Option<Acknowledgement>,
     /// Does it say yes to load balancers?
     pub is_serving: bool,

@@ -1,12 +1,12 @@
 //! The homes that no lease enforces: that of the mesh, and one for each site. `docs/design/hand-over.md` has the protocol.
 //!
-//! A node takes a home over in three steps. It claims the home. All members then turn that home's load balancers away, and end their
+//! A node takes a home over in three steps. It bids for the home. All members then turn that home's load balancers away, and end their
 //! sessions. Finally it applies what those sessions have written, and only then does it say yes.
 //!
 //! Must not know how messages travel, how sessions are ended, or how positions are compared.
 
 mod balancers;
-mod claim;
+mod bid;
 mod closing;
 mod former;
 mod keeper;

@@ -1,7 +1,7 @@
 //! One node's state for one home, and the step that updates it.
 
 use super::balancers::{Answer, BalancerLog};
-use super::claim::Claim;
+use super::bid::Bid;
 use super::closing::Closing;
 use super::former::UnfencedHolder;
 use super::members::{HomeInputs, HomeMember};
@@ -53,7 +53,7 @@ pub(super) struct Home {
     pub served_at: Mono,
     /// The tenure in which this node says yes.
     pub serving: Option<Tenure>,
-    pub claim: Option<Claim>,
+    pub bid: Option<Bid>,
     pub closing: Option<Closing>,
     pub request: Option<Request>,
     pub quorum_since: Option<Mono>,
@@ -64,7 +64,7 @@ pub(super) struct Home {
     holder_heard_at: Mono,
     pub has_heard_all: bool,
     pub acknowledgement: Option<Acknowledgement>,
-    /// The last claim for which this node has closed.
+    /// The last bid for which this node has closed.
     pub closed_for: Option<Tenure>,
     pub highest_term: u64,
     behind_since: Mono,
@@ -88,7 +88,7 @@ impl Home {
             started_at: now,
             served_at: now,
             serving: None,
-            claim: None,
+            bid: None,
             closing: None,
             request: None,
             quorum_since: None,
@@ -116,9 +116,9 @@ impl Home {
         if self.must_stop(inputs) {
             self.serving = None;
         }
-        self.continue_claim(inputs, log);
-        if self.claim.is_none() {
-            self.consider_claim(inputs, log);
+        self.continue_bid(inputs, log);
+        if self.bid.is_none() {
+            self.consider_bid(inputs, log);
         }
         self.make_way(inputs, log);
         self.route = self.choose_route(inputs, log);
@@ -132,7 +132,7 @@ impl Home {
         HomeView {
             is_enforced: inputs.standing == Standing::Enforced,
             latest: self.stored.latest,
-            claim: self.claim.map(|it| it.tenure),
+            bid: self.bid.map(|it| it.tenure),
             acknowledgement: self.acknowledgement,
             is_serving: self.serving.is_some(),
             is_unfenced: self.stored.is_unfenced,
@@ -144,7 +144,7 @@ impl Home {
     /// Is a hand-over in a phase that advances with time or with probes, so that no message will trigger the next step?
     pub fn is_in_motion(&self) -> bool {
         let is_refusing = matches!(self.closing, Some(Closing::Refusing { .. }));
-        self.claim.is_some() || self.occasion_since.is_some() || is_refusing
+        self.bid.is_some() || self.occasion_since.is_some() || is_refusing
     }
 
     /// The node that says yes now, as far as this one can tell.
@@ -179,10 +179,10 @@ impl Home {
         views.filter(move |it| is_silent && it.hears_holder && it.latest == self.stored.latest)
     }
 
-    /// The highest claim of another member, unless a tenure has overtaken it.
-    pub fn rival_claim(&self, inputs: &HomeInputs<'_>) -> Option<Tenure> {
-        let claims = inputs.heard().filter_map(|it| it.view(&self.key).claim);
-        claims.max().filter(|it| Some(*it) > self.stored.latest)
+    /// The highest bid of another member, unless a tenure has overtaken it.
+    pub fn rival_bid(&self, inputs: &HomeInputs<'_>) -> Option<Tenure> {
+        let bids = inputs.heard().filter_map(|it| it.view(&self.key).bid);
+        bids.max().filter(|it| Some(*it) > self.stored.latest)
     }
 
     /// The members that may have written for this home after this node's last fence.
@@ -192,7 +192,7 @@ impl Home {
     ) -> impl Iterator<Item = &'a HomeMember<'a>> {
         inputs.heard_servers().filter(|member| {
             let view = member.view(&self.key);
-            view.is_unfenced && view.acknowledgement.map(|it| it.claim) != self.serving
+            view.is_unfenced && view.acknowledgement.map(|it| it.bid) != self.serving
         })
     }
 
@@ -217,11 +217,7 @@ impl Home {
                 self.fall_behind(now);
             }
         }
-        let tenures = self
-            .stored
-            .latest
-            .into_iter()
-            .chain(self.rival_claim(inputs));
+        let tenures = self.stored.latest.into_iter().chain(self.rival_bid(inputs));
         self.highest_term = tenures.map(|it| it.term).fold(self.highest_term, u64::max);
         let has_quorum = match &self.key {
             HomeKey::Mesh => inputs.has_quorum(|_| true),

@@ -1,4 +1,4 @@
-//! Decides whether it is this node's turn to claim a home.
+//! Decides whether it is this node's turn to bid for a home.
 
 use super::AGENT_START_MAX;
 use super::balancers::BalancerLog;
@@ -11,19 +11,19 @@ use std::time::Duration;
 /// How long the server of the home may be down while its agent answers: the crash of a server is over within a second or two.
 const SERVER_DOWN_MAX: Duration = Duration::from_secs(2);
 
-/// How much longer each candidate waits than the previous candidate. A later candidate claims in case an earlier one doesn't notice that it
+/// How much longer each candidate waits than the previous candidate. A later candidate bids in case an earlier one doesn't notice that it
 /// should.
 const STAGGER: Duration = Duration::from_secs(2);
 
 /// A node takes the home from a healthy holder only when it lags by less than this. The lag adds to the pause in writes.
 const LAG_MAX: Duration = Duration::from_secs(1);
 
-/// Why this node claims a home.
+/// Why this node bids for a home.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Occasion {
-    /// How long the occasion must last before this node claims.
+    /// How long the occasion must last before this node bids.
     pub delay: Duration,
-    /// Can the claim wait until this node has nearly caught up, because the applications have a home meanwhile?
+    /// Can the bid wait until this node has nearly caught up, because the applications have a home meanwhile?
     pub can_wait: bool,
 }
 
@@ -35,7 +35,7 @@ impl Occasion {
         }
     }
 
-    /// The time up to which this node must have the other writers' commits before it claims.
+    /// The time up to which this node must have the other writers' commits before it bids.
     pub fn needs_commits_until(self, since: Mono, now: Mono) -> Mono {
         let recently = Mono(now.0.saturating_sub(LAG_MAX.as_millis() as u64));
         if self.can_wait {
@@ -47,9 +47,9 @@ impl Occasion {
 }
 
 impl Home {
-    /// Finds this node's reason to claim the home.
+    /// Finds this node's reason to bid for the home.
     ///
-    /// Returns `None` if another node serves the home, or should serve it. Returns an error if this node would claim the home, but may lack
+    /// Returns `None` if another node serves the home, or should serve it. Returns an error if this node would bid for the home, but may lack
     /// commits.
     pub(super) fn find_occasion(
         &self,
@@ -57,7 +57,7 @@ impl Home {
         log: &BalancerLog,
     ) -> Result<Option<Occasion>, HomeObstacle> {
         let is_enforced = inputs.heard().any(|it| it.standing() == Standing::Enforced);
-        if !self.is_eligible(inputs) || is_enforced || self.rival_claim(inputs).is_some() {
+        if !self.is_eligible(inputs) || is_enforced || self.rival_bid(inputs).is_some() {
             return Ok(None);
         }
         if self.request == Some(Request::Force) {
@@ -89,7 +89,7 @@ impl Home {
         }))
     }
 
-    /// This node is the holder. It claims the home again after an interruption, or to fence another writer.
+    /// This node is the holder. It bids for the home again after an interruption, or to fence another writer.
     fn to_continue(
         &self,
         inputs: &HomeInputs<'_>,
@@ -162,7 +162,7 @@ impl Home {
         one.is_preferred(&self.key) && !other.is_preferred(&self.key)
     }
 
-    /// How long this node waits so that the candidates that rank before it can claim first.
+    /// How long this node waits so that the candidates that rank before it can bid first.
     fn stagger(&self, inputs: &HomeInputs<'_>) -> Duration {
         let rank = |it: &HomeMember<'_>| (!it.is_preferred(&self.key), it.ordinal, it.node);
         let holder = self.stored.latest.map(|it| it.node);

@@ -79,7 +79,7 @@ impl Answers {
     }
 
     /// The same answers, for a decision that needs this electorate too.
-    pub(super) fn needing(&self, electorate: Electorate) -> Answers {
+    pub(super) fn with_electorate(&self, electorate: Electorate) -> Answers {
         let mut answers = self.clone();
         answers.electorates.insert(electorate);
         answers

@@ -179,7 +179,7 @@ async fn open_term(
     host.sleep(Duration::from_millis(ahead_ms.max(0).unsigned_abs()).min(SKEW_MAX))
         .await;
     host.voter(|voter| voter.caught_up_term = term);
-    host.wake_floors();
+    host.wake_floor_keeper();
     let began = host.now();
     let is_guarded =
         || !host.keeps_floor() || host.voter(|voter| voter.guarded_term >= term) == Some(true);

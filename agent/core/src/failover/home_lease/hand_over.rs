@@ -80,7 +80,7 @@ pub(super) async fn hand_over(
         return Err(Obstacle::Behind { node: to, author });
     }
     polled
-        .needing(host.electorate_of(to))
+        .with_electorate(host.electorate_of(to))
         .require_majority(|answer| answer.positions.is_some())?;
     let is_third = |it: &&NodeId| ![host.me(), to].contains(it) && !host.is_witness(**it);
     join_all(

@@ -207,7 +207,7 @@ pub trait HomeLeaseHost {
     /// Does [`super::keep_floors`] decide whether commits wait for their copies?
     fn keeps_floor(&self) -> bool;
     /// Asks the task that maintains the floors to run its next step now.
-    fn wake_floors(&self) {}
+    fn wake_floor_keeper(&self) {}
     /// Is it worth asking this member? Waiting for a dead one would delay the election.
     fn is_reachable(&self, member: NodeId) -> bool;
     /// The health of a member's server, whatever that member says of itself.

@@ -198,7 +198,7 @@ async fn seek_election(
     let polled = if host.is_witness(host.me()) {
         polled
     } else {
-        polled.needing(host.electorate_of(host.me()))
+        polled.with_electorate(host.electorate_of(host.me()))
     };
     if let Err(obstacle) =
         polled.require_majority(|answer| answer.granted && answer.positions.is_some())
@@ -326,7 +326,7 @@ async fn serve_term(
     let electorate = host.electorate_of(me);
     let has_other_electorate = electorate != stored.electorate
         && polled
-            .needing(electorate)
+            .with_electorate(electorate)
             .require_majority(|answer| answer.positions.is_some())
             .is_ok();
     let handed = match next {

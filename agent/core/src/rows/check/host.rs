@@ -3,7 +3,7 @@
 use super::{ComparisonFailure, Content, Repair, RepairOutcome};
 use crate::deadline::Patience;
 use crate::ids::NodeId;
-use crate::rows::claims::Claim;
+use crate::rows::collision_lease::CollisionLease;
 use crate::rows::{ReadTime, RowState};
 use crate::verify::Key;
 use std::future::Future;
@@ -55,11 +55,11 @@ pub trait Rows: Sync {
         Patience::default()
     }
     /// Asks a node for the right to decide the collisions of a table. Returns whether this node has it there.
-    fn claim(
+    fn lease(
         &self,
         _node: NodeId,
         _table: &str,
-        _claim: Claim,
+        _lease: CollisionLease,
     ) -> impl Future<Output = Result<bool, ComparisonFailure>> + Send {
         std::future::ready(Ok(true))
     }

@@ -6,7 +6,7 @@ mod reading;
 
 use super::RowState;
 use super::changing::find_missed;
-use super::claims::{Claim, claim_all};
+use super::collision_lease::{CollisionLease, request_lease};
 use super::repair::{DivergentRow, repair_all};
 use super::rule::{Reason, RowResolution, from_healthy_node, resolve_by_node, resolve_row};
 use crate::verify::{KEYS_MAX, Key, TABLES_AT_ONCE, split_into_batches};
@@ -264,9 +264,9 @@ impl TableCheck<'_> {
                 false => BATCHES_AT_ONCE.min(at_once * 2),
             };
         }
-        // After an error a repair may still be in transit, so the claim has to expire.
+        // After an error a repair may still be in transit, so the lease has to expire.
         if is_granted.is_some() {
-            claim_all(host, table, Claim::Release).await?;
+            request_lease(host, table, CollisionLease::Release).await?;
         }
         Ok(())
     }

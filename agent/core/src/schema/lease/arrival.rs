@@ -1,6 +1,6 @@
 //! Decides whether the changes of earlier leases have reached the node that a majority has granted the next one.
 
-use super::claim::{LeaseObservation, LeaseVoters};
+use super::client::{LeaseObservation, LeaseVoters};
 use super::{SchemaResponse, Term};
 use crate::ids::NodeId;
 use std::collections::BTreeMap;

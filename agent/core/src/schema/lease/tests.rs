@@ -1,4 +1,4 @@
-use super::claim::{LeaseAction, LeaseClaim, LeaseObservation, LeaseObstacle, LeaseVoters};
+use super::client::{LeaseAction, LeaseClient, LeaseObservation, LeaseObstacle, LeaseVoters};
 use super::voter::{Granted, Voter, VoterContext};
 use super::*;
 use crate::time::Mono;
@@ -26,11 +26,11 @@ impl Mesh {
         }
     }
 
-    /// One step of the claim of `number`, with the answers of `who` to what it asks.
+    /// One step of the client of `number`, with the answers of `who` to what it asks.
     fn step(
         &mut self,
         number: u16,
-        claim: &mut LeaseClaim,
+        client: &mut LeaseClient,
         observation: &LeaseObservation,
         who: &[u128],
     ) -> Vec<LeaseAction> {
@@ -47,17 +47,17 @@ impl Mesh {
             newest: self.voters[&me].granted().term,
             awaited: self.voters[&me].is_awaited(me, self.now),
         };
-        let deeds = claim.step(observation, &voters, self.now);
-        self.voters.get_mut(&me).unwrap().note_last(claim.last());
+        let deeds = client.step(observation, &voters, self.now);
+        self.voters.get_mut(&me).unwrap().note_last(client.last());
         for action in &deeds {
             if let LeaseAction::Request(request) = action {
-                self.ask(me, claim, request, who);
+                self.ask(me, client, request, who);
             }
         }
         deeds
     }
 
-    fn ask(&mut self, me: NodeId, claim: &mut LeaseClaim, request: &SchemaRequest, who: &[u128]) {
+    fn ask(&mut self, me: NodeId, client: &mut LeaseClient, request: &SchemaRequest, who: &[u128]) {
         let members: BTreeSet<NodeId> = (1..=3).map(id).collect();
         let around = VoterContext {
             joiner: self.joiner,
@@ -69,7 +69,7 @@ impl Mesh {
             let answer = voter.answer(me, request, &around, self.now);
             // The agent doesn't pass on the answers to a return either.
             if !matches!(request.kind, RequestKind::Return { .. }) {
-                claim.note_answered(member, (request.term, self.now), answer);
+                client.note_answered(member, (request.term, self.now), answer);
             }
         }
     }
@@ -99,14 +99,14 @@ fn terms_grow_and_name_their_holder() {
 #[test]
 fn a_majority_gives_the_lease_and_a_minority_does_not() {
     let mut mesh = Mesh::new();
-    let mut claim = LeaseClaim::start(Term(0), None, mesh.now);
-    mesh.step(1, &mut claim, &WAITING, &[1]);
-    assert!(!opened(&mesh.step(1, &mut claim, &WAITING, &[1])));
+    let mut client = LeaseClient::start(Term(0), None, mesh.now);
+    mesh.step(1, &mut client, &WAITING, &[1]);
+    assert!(!opened(&mesh.step(1, &mut client, &WAITING, &[1])));
     mesh.now = Mono(1_500);
-    mesh.step(1, &mut claim, &WAITING, &[1]);
+    mesh.step(1, &mut client, &WAITING, &[1]);
     let missing = BTreeSet::from([id(2), id(3)]);
     assert_eq!(
-        claim.obstacle(),
+        client.obstacle(),
         Some(&LeaseObstacle::Missing {
             missing,
             needed: 2,
@@ -114,22 +114,22 @@ fn a_majority_gives_the_lease_and_a_minority_does_not() {
         })
     );
     mesh.now = Mono(2_000);
-    mesh.step(1, &mut claim, &WAITING, &[1, 2]);
-    assert!(opened(&mesh.step(1, &mut claim, &WAITING, &[1, 2])));
+    mesh.step(1, &mut client, &WAITING, &[1, 2]);
+    assert!(opened(&mesh.step(1, &mut client, &WAITING, &[1, 2])));
 }
 
 #[test]
 fn a_change_waits_for_a_joiner_and_a_joiner_for_a_change() {
     let mut mesh = Mesh::new();
     mesh.joiner = Some(id(9));
-    let mut claim = LeaseClaim::start(Term(0), None, mesh.now);
-    mesh.step(1, &mut claim, &WAITING, &[1, 2, 3]);
-    mesh.step(1, &mut claim, &WAITING, &[1, 2, 3]);
-    assert_eq!(claim.obstacle(), Some(&LeaseObstacle::Joins(id(9))));
+    let mut client = LeaseClient::start(Term(0), None, mesh.now);
+    mesh.step(1, &mut client, &WAITING, &[1, 2, 3]);
+    mesh.step(1, &mut client, &WAITING, &[1, 2, 3]);
+    assert_eq!(client.obstacle(), Some(&LeaseObstacle::Joins(id(9))));
     mesh.joiner = None;
     mesh.now = Mono(100);
-    mesh.step(1, &mut claim, &WAITING, &[1, 2, 3]);
-    assert!(opened(&mesh.step(1, &mut claim, &WAITING, &[1, 2, 3])));
+    mesh.step(1, &mut client, &WAITING, &[1, 2, 3]);
+    assert!(opened(&mesh.step(1, &mut client, &WAITING, &[1, 2, 3])));
     let voter = mesh.voters.get_mut(&id(2)).unwrap();
     assert_eq!(voter.admit_joiner(id(9), mesh.now), Err(id(1)));
     assert!(voter.is_awaited(id(1), mesh.now));
@@ -138,8 +138,8 @@ fn a_change_waits_for_a_joiner_and_a_joiner_for_a_change() {
 #[test]
 fn a_restart_does_not_shorten_what_was_granted() {
     let mut mesh = Mesh::new();
-    let mut claim = LeaseClaim::start(Term(0), None, mesh.now);
-    mesh.step(1, &mut claim, &WAITING, &[1, 2, 3]);
+    let mut client = LeaseClient::start(Term(0), None, mesh.now);
+    mesh.step(1, &mut client, &WAITING, &[1, 2, 3]);
     let granted = mesh.voters[&id(2)].durable();
     let voter = Voter::start(granted, Mono(50_000));
     assert_eq!(voter.holder(Mono(59_999)), Some(id(1)));
@@ -155,13 +155,13 @@ fn a_lease_that_ran_out_is_awaited_unless_its_node_never_held_it() {
         (false, &[1, 2, 3], false),
     ] {
         let mut mesh = Mesh::new();
-        let mut first = LeaseClaim::start(Term(0), None, mesh.now);
+        let mut first = LeaseClient::start(Term(0), None, mesh.now);
         mesh.step(1, &mut first, &WAITING, &[1, 2]);
         if held {
             assert!(opened(&mesh.step(1, &mut first, &WAITING, &[1, 2])));
         }
         mesh.now = Mono(20_000);
-        let mut next = LeaseClaim::start(Term(0), None, mesh.now);
+        let mut next = LeaseClient::start(Term(0), None, mesh.now);
         mesh.step(3, &mut next, &WAITING, who);
         mesh.step(3, &mut next, &WAITING, who);
         assert_eq!(next.held_term().is_none(), waits, "{held} {who:?}");
@@ -180,8 +180,8 @@ fn of_two_rivals_the_first_in_turn_wins_while_the_third_member_is_dead() {
         ..Granted::default()
     };
     mesh.voters.insert(id(1), Voter::start(granted, mesh.now));
-    let mut former = LeaseClaim::start(last, None, mesh.now);
-    let mut next = LeaseClaim::start(Term(0), None, mesh.now);
+    let mut former = LeaseClient::start(last, None, mesh.now);
+    let mut next = LeaseClient::start(Term(0), None, mesh.now);
     let observation = LeaseObservation {
         marks: BTreeMap::from([(Ordinal(1), last)]),
         ..WAITING

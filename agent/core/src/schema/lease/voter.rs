@@ -75,7 +75,7 @@ impl Voter {
         }
     }
 
-    /// Notes the last lease of this node. Must follow each step of the claim, before the next answer is given.
+    /// Notes the last lease of this node. Must follow each step of the client, before the next answer is given.
     pub fn note_last(&mut self, last: Term) {
         self.last = last;
     }

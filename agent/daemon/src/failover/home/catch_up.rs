@@ -30,7 +30,7 @@ pub async fn follow(node: Arc<FailoverContext>, member: NodeId) {
     let (homes, mut link) = (&node.failover.homes, Link::default());
     loop {
         let begun = homes.now();
-        match with_server(&node, member, &mut link).await {
+        match catch_up_with_server(&node, member, &mut link).await {
             Ok(()) => {
                 homes.note_caught_up(member, |it| it.with_server = Some(begun));
                 record_incidents(&node, member, begun).await;
@@ -53,7 +53,7 @@ pub async fn follow(node: Arc<FailoverContext>, member: NodeId) {
 #[derive(Default)]
 struct Link {
     kept: Option<HomeConnection>,
-    /// A login goes on when its round has timed out. If each round began anew, a slow server would never be reached.
+    /// The attempt to connect. It outlives a round that times out, or a slow server would never be reached.
     login: JoinSet<anyhow::Result<HomeConnection>>,
 }
 
@@ -86,7 +86,7 @@ fn provider_name(node: &FailoverContext, member: NodeId) -> anyhow::Result<Strin
 
 /// Returns when this node has applied all that the member's server had committed when this function was called. It doesn't need the
 /// member's agent.
-async fn with_server(
+async fn catch_up_with_server(
     node: &FailoverContext,
     member: NodeId,
     link: &mut Link,

@@ -93,9 +93,9 @@ pub fn site_failover(node: &AgentState) -> SiteFailover {
 }
 
 /// While this exists, a home's load balancers send no new connections here.
-struct TurnedAway<'a>(&'a LeaseHost<'a>);
+struct BalancerExclusion<'a>(&'a LeaseHost<'a>);
 
-impl Drop for TurnedAway<'_> {
+impl Drop for BalancerExclusion<'_> {
     fn drop(&mut self) {
         self.0
             .node
@@ -262,7 +262,7 @@ impl HomeLeaseHost for LeaseHost<'_> {
         self.key().site().is_some() && site_failover(self.node) == SiteFailover::Manual
     }
 
-    fn wake_floors(&self) {
+    fn wake_floor_keeper(&self) {
         self.node.home_lease.floors.send_replace(());
     }
 
@@ -432,7 +432,7 @@ impl HomeLeaseHost for LeaseHost<'_> {
 
     /// Does nothing during a drain, which already refuses the balancers of all homes.
     async fn turn_balancers_away(&self) -> impl Sized {
-        let turned_away = TurnedAway(self);
+        let turned_away = BalancerExclusion(self);
         if self.key().site().is_some() && self.node.failover.draining().is_none() {
             self.node.failover.balancers.set_leaving(self.key(), true);
             await_poolers(self.node, Some(self.key())).await;

@@ -5,7 +5,9 @@ use futures_util::future::try_join_all;
 use pgaa_base::deadlines::TimedAttempt;
 use pgaa_core::deadline::Patience;
 use pgaa_core::ids::NodeId;
-use pgaa_core::rows::{Claim, Content, ORDER_MAX, ReadTime, Repair, RepairOutcome, RowState, Rows};
+use pgaa_core::rows::{
+    CollisionLease, Content, ORDER_MAX, ReadTime, Repair, RepairOutcome, RowState, Rows,
+};
 use pgaa_core::verify::{ComparisonFailure, Key, Range};
 use pgaa_network::peer::{CheckAnswer, RowCheckRequest, TableCompareRequest};
 use std::collections::BTreeSet;
@@ -189,17 +191,17 @@ impl Rows for MemberRows<'_> {
         self.attempt.patience
     }
 
-    async fn claim(
+    async fn lease(
         &self,
         of: NodeId,
         table: &str,
-        claim: Claim,
+        lease: CollisionLease,
     ) -> Result<bool, ComparisonFailure> {
         Ok(matches!(
             self.participants
-                .check(of, table, RowCheckRequest::Claim(self.me(), claim))
+                .check(of, table, RowCheckRequest::Lease(self.me(), lease))
                 .await?,
-            CheckAnswer::Claimed(true)
+            CheckAnswer::Granted(true)
         ))
     }
 

@@ -84,7 +84,7 @@ pub async fn answer_request(
     // Repairs run one at a time, and may wait for a member.
     let _slot = if matches!(
         request,
-        RowCheckRequest::Repair(_) | RowCheckRequest::Claim(..)
+        RowCheckRequest::Repair(_) | RowCheckRequest::Lease(..)
     ) {
         None
     } else {
@@ -131,11 +131,11 @@ pub async fn answer_request(
         RowCheckRequest::Keyless(request) => {
             CheckAnswer::Keyless(super::keyless::answer_request(node, table, request).await?)
         }
-        RowCheckRequest::Claim(from, claim) => CheckAnswer::Claimed(
+        RowCheckRequest::Lease(from, lease) => CheckAnswer::Granted(
             node.rows
-                .claims
+                .leases
                 .lock()
-                .answer(table, from, claim, node.clocks.mono()),
+                .answer(table, from, lease, node.clocks.mono()),
         ),
         RowCheckRequest::Pending => {
             CheckAnswer::Pending(sql.rows.pending_count(COUNTED_MAX).await?)

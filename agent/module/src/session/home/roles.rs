@@ -21,7 +21,7 @@ static SITE_ROLES: TextSetting = TextSetting::new(None);
 
 /// Where a session may write.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Belonging {
+pub enum WriteScope {
     /// On any node.
     Free,
     /// On the home with this number.
@@ -39,8 +39,8 @@ type Inputs = (Users, [Option<CString>; 2]);
 thread_local! {
     /// How often a role or a membership has changed.
     static CHANGES: Cell<u64> = const { Cell::new(0) };
-    /// The last result of [`find_belonging`], with its inputs and that count.
-    static FOUND: RefCell<Option<((Inputs, u64), Belonging)>> = const { RefCell::new(None) };
+    /// The last result of [`find_write_scope`], with its inputs and that count.
+    static FOUND: RefCell<Option<((Inputs, u64), WriteScope)>> = const { RefCell::new(None) };
 }
 
 pub fn install() {
@@ -84,9 +84,9 @@ pub fn current_users() -> Users {
 }
 
 /// Needs a transaction.
-pub fn current_belonging() -> Belonging {
+pub fn current_write_scope() -> WriteScope {
     let Some(database) = DATABASE.get().filter(|_| scope::is_application()) else {
-        return Belonging::Free;
+        return WriteScope::Free;
     };
     // A query can start another one for each of its rows.
     // SAFETY: the name is null or a string, and the result is Rust's own value.
@@ -94,11 +94,11 @@ pub fn current_belonging() -> Belonging {
         Scratch::new(c"pgaa fence").run(|| {
             let name = pg_sys::get_database_name(pg::database_oid());
             if name.is_null() || copy_bytes(name) != database.as_bytes() {
-                Belonging::Free
+                WriteScope::Free
             } else if scope::ONE_WRITER.get() {
-                Belonging::Home(MESH)
+                WriteScope::Home(MESH)
             } else {
-                belonging_of(current_users())
+                write_scope_of(current_users())
             }
         })
     }
@@ -136,15 +136,15 @@ fn split_names(setting: &TextSetting) -> Vec<CString> {
     }
 }
 
-fn belonging_of(users: Users) -> Belonging {
+fn write_scope_of(users: Users) -> WriteScope {
     let inputs = ((users, [ROLES.get(), SITE_ROLES.get()]), CHANGES.get());
     let known = FOUND.take().filter(|it| it.0 == inputs);
-    let belonging = known.map_or_else(|| find_belonging(users), |it| it.1);
-    FOUND.set(Some((inputs, belonging)));
-    belonging
+    let scope = known.map_or_else(|| find_write_scope(users), |it| it.1);
+    FOUND.set(Some((inputs, scope)));
+    scope
 }
 
-fn find_belonging(users: Users) -> Belonging {
+fn find_write_scope(users: Users) -> WriteScope {
     let (of_mesh, of_sites) = (split_names(&ROLES), split_names(&SITE_ROLES));
     let pairs = of_sites.as_chunks().0.iter();
     let of_sites = pairs.map(|[site, role]| (site_number(site.as_bytes()), role));
@@ -158,11 +158,11 @@ fn find_belonging(users: Users) -> Belonging {
     let roles = of_mesh.iter().map(|role| (MESH, role)).chain(of_sites);
     let mut homes = roles.filter(|(_, role)| is_member(role)).map(|it| it.0);
     let Some(home) = homes.next() else {
-        return Belonging::Free;
+        return WriteScope::Free;
     };
     let other = homes.find(|it| *it != home);
-    other.map_or(Belonging::Home(home), |other| {
-        Belonging::Several(home, other)
+    other.map_or(WriteScope::Home(home), |other| {
+        WriteScope::Several(home, other)
     })
 }
 

@@ -1,6 +1,6 @@
 //! Makes an application's transactions read-only, and withholds its commits, unless the lease covers them.
 
-use super::roles::{self, Belonging, Users};
+use super::roles::{self, Users, WriteScope};
 use super::{MESH, SHARED, Term, ties, undo_log};
 use crate::locks;
 use crate::pg::tree::Tree;
@@ -31,7 +31,7 @@ thread_local! {
     /// The ID in `pgaa.term` of the term that has admitted the transaction.
     static TERM_ID: Cell<Option<u64>> = const { Cell::new(None) };
     /// The home of this session at its last statement, or at its login, with the roles that the session had then.
-    static BELONGING: Cell<Option<(Belonging, Users)>> = const { Cell::new(None) };
+    static WRITE_SCOPE: Cell<Option<(WriteScope, Users)>> = const { Cell::new(None) };
 }
 
 // Not pgrx's wrappers: these run while an error is being raised.
@@ -59,14 +59,14 @@ pub fn install() {
     pg::on_transaction(on_transaction);
 }
 
-fn belonging() -> Belonging {
-    BELONGING.get().map_or(Belonging::Free, |it| it.0)
+fn write_scope() -> WriteScope {
+    WRITE_SCOPE.get().map_or(WriteScope::Free, |it| it.0)
 }
 
 /// Needs a transaction.
-fn update_belonging() -> Belonging {
-    BELONGING.set(Some((roles::current_belonging(), roles::current_users())));
-    belonging()
+fn update_write_scope() -> WriteScope {
+    WRITE_SCOPE.set(Some((roles::current_write_scope(), roles::current_users())));
+    write_scope()
 }
 
 /// Runs before each statement, so it outlasts `BEGIN READ WRITE`. PostgreSQL then refuses writes and row locks itself.
@@ -75,10 +75,10 @@ pub extern "C-unwind" fn fence_writes() {
     suspended_roles::check_statement();
     ties::check_term();
     let state = match TRANSACTION.get() {
-        Transaction::Unfenced => match update_belonging() {
-            Belonging::Free => return,
-            Belonging::Home(home) => admit(home),
-            Belonging::Several(..) => Transaction::ReadOnly,
+        Transaction::Unfenced => match update_write_scope() {
+            WriteScope::Free => return,
+            WriteScope::Home(home) => admit(home),
+            WriteScope::Several(..) => Transaction::ReadOnly,
         },
         Transaction::Admitted(term) if !lease_covers(term) || has_left_home(term.home) => {
             // It stays admitted, so that its commit is checked.
@@ -111,18 +111,18 @@ fn admit(home: u64) -> Transaction {
 
 /// Has `SET ROLE` given the transaction a role of another home? A transaction can write for only one home.
 fn has_left_home(home: u64) -> bool {
-    if BELONGING
+    if WRITE_SCOPE
         .get()
         .is_some_and(|it| it.1 != roles::current_users())
     {
-        update_belonging();
+        update_write_scope();
     }
-    ![Belonging::Free, Belonging::Home(home)].contains(&belonging())
+    ![WriteScope::Free, WriteScope::Home(home)].contains(&write_scope())
 }
 
 /// Does the lease cover the current transaction, with the roles of its last statement?
 fn is_covered(term: Term) -> bool {
-    lease_covers(term) && [Belonging::Free, Belonging::Home(term.home)].contains(&belonging())
+    lease_covers(term) && [WriteScope::Free, WriteScope::Home(term.home)].contains(&write_scope())
 }
 
 /// Makes the transaction read-only, and sets the reset value of `transaction_read_only` too.
@@ -221,8 +221,8 @@ fn on_transaction(event: XactEvent::Type) {
     }
     match (event, TRANSACTION.get()) {
         // The first transaction is that of the login, after which the client learns whether it can write.
-        (XactEvent::XACT_EVENT_PRE_COMMIT, _) if BELONGING.get().is_none() => {
-            update_belonging();
+        (XactEvent::XACT_EVENT_PRE_COMMIT, _) if WRITE_SCOPE.get().is_none() => {
+            update_write_scope();
         }
         (XactEvent::XACT_EVENT_PRE_COMMIT, Transaction::Admitted(term)) if pg::has_written() => {
             require_lease(term);
@@ -270,22 +270,22 @@ pub fn acknowledge_commit() {
 }
 
 fn refusal_explanation() -> String {
-    let home = match (TRANSACTION.get(), belonging()) {
-        (_, Belonging::Several(one, other)) => {
+    let home = match (TRANSACTION.get(), write_scope()) {
+        (_, WriteScope::Several(one, other)) => {
             let [one, other] = [one, other].map(roles::describe_home);
             return format!(
                 "This session's role belongs to {one} and to {other}, so it can write on neither. Revoke one of its memberships."
             );
         }
-        (Transaction::Admitted(term), Belonging::Home(home)) if home != term.home => {
+        (Transaction::Admitted(term), WriteScope::Home(home)) if home != term.home => {
             let [one, other] = [term.home, home].map(roles::describe_home);
             return format!(
                 "This transaction has begun for {one}, and can't write for {other} too."
             );
         }
         (Transaction::Admitted(term) | Transaction::Committing(term), _) => term.home,
-        (_, Belonging::Home(home)) => home,
-        (_, Belonging::Free) => MESH,
+        (_, WriteScope::Home(home)) => home,
+        (_, WriteScope::Free) => MESH,
     };
     let holder = SHARED.share().home(home).map_or([0; 64], |it| it.holder);
     let rule = match home {
@@ -331,10 +331,10 @@ unsafe extern "C-unwind" fn explain_refusal(_argument: *mut c_void) {
 
 /// Drivers choose among several hosts by these two parameters.
 fn show_read_only(value: bool) -> *const c_char {
-    let is_refused = || match belonging() {
-        Belonging::Free => false,
-        Belonging::Home(home) => SHARED.share().writable_term(home).is_none(),
-        Belonging::Several(..) => true,
+    let is_refused = || match write_scope() {
+        WriteScope::Free => false,
+        WriteScope::Home(home) => SHARED.share().writable_term(home).is_none(),
+        WriteScope::Several(..) => true,
     };
     if value || is_refused() {
         c"on".as_ptr()

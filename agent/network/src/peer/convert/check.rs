@@ -7,8 +7,8 @@ use super::{
 };
 use crate::peer::types::{CheckAnswer, RowCheckRequest};
 use pgaa_core::rows::{
-    Claim, Collision, Content, ReadTime, Repair, RepairOutcome, RightVersion, RowState, RowValues,
-    Stamp, ValuePart, Version, Winner,
+    Collision, CollisionLease, Content, ReadTime, Repair, RepairOutcome, RightVersion, RowState,
+    RowValues, Stamp, ValuePart, Version, Winner,
 };
 use pgaa_core::verify::Key;
 use pgaa_proto::v1 as wire;
@@ -221,7 +221,7 @@ pub(in crate::peer) fn decode_row_check_request(
         }
         Ask::Keyless(question) => RowCheckRequest::Keyless(keyless::decode_request(question)?),
         Ask::Pending(_) => RowCheckRequest::Pending,
-        Ask::Claim(claim) => decode_claim(&claim)?,
+        Ask::Lease(lease) => decode_lease(&lease)?,
     };
     Ok((request.table, question))
 }
@@ -251,7 +251,7 @@ pub(in crate::peer) fn encode_row_check_request(
             Ask::Repair(wire::Repairs { repairs })
         }
         RowCheckRequest::Keyless(request) => Ask::Keyless(keyless::encode_request(request)),
-        RowCheckRequest::Claim(from, claim) => Ask::Claim(encode_claim(*from, *claim)),
+        RowCheckRequest::Lease(from, lease) => Ask::Lease(encode_lease(*from, *lease)),
         RowCheckRequest::Pending => Ask::Pending(wire::StepDone {}),
     };
     wire::CheckRequest {
@@ -298,29 +298,29 @@ fn encode_row_state(state: &RowState) -> wire::SeenRow {
     }
 }
 
-fn decode_claim(claim: &wire::CollisionClaim) -> Decoded<RowCheckRequest> {
-    let kind = match std::time::Duration::from_millis(claim.valid_ms.into()) {
-        valid if valid.is_zero() => Claim::Release,
-        valid if claim.renews => Claim::Renew(valid),
-        valid => Claim::Acquire(valid),
+fn decode_lease(lease: &wire::CollisionLease) -> Decoded<RowCheckRequest> {
+    let kind = match std::time::Duration::from_millis(lease.valid_ms.into()) {
+        valid if valid.is_zero() => CollisionLease::Release,
+        valid if lease.renews => CollisionLease::Renew(valid),
+        valid => CollisionLease::Acquire(valid),
     };
-    Ok(RowCheckRequest::Claim(
-        super::decode_node("check.claim", &claim.node)?,
+    Ok(RowCheckRequest::Lease(
+        super::decode_node("check.lease", &lease.node)?,
         kind,
     ))
 }
 
-fn encode_claim(from: pgaa_core::ids::NodeId, claim: Claim) -> wire::CollisionClaim {
-    let valid_ms = match claim {
-        Claim::Acquire(valid) | Claim::Renew(valid) => {
+fn encode_lease(from: pgaa_core::ids::NodeId, lease: CollisionLease) -> wire::CollisionLease {
+    let valid_ms = match lease {
+        CollisionLease::Acquire(valid) | CollisionLease::Renew(valid) => {
             valid.as_millis().try_into().unwrap_or(u32::MAX)
         }
-        Claim::Release => 0,
+        CollisionLease::Release => 0,
     };
-    wire::CollisionClaim {
+    wire::CollisionLease {
         node: from.0.as_bytes().to_vec(),
         valid_ms,
-        renews: matches!(claim, Claim::Renew(_)),
+        renews: matches!(lease, CollisionLease::Renew(_)),
     }
 }
 
@@ -392,7 +392,7 @@ pub(in crate::peer) fn decode_check_answer(reply: wire::CheckReply) -> Decoded<C
             )
         }
         Reply::Pending(count) => CheckAnswer::Pending(count),
-        Reply::Claimed(is_granted) => CheckAnswer::Claimed(is_granted),
+        Reply::Granted(is_granted) => CheckAnswer::Granted(is_granted),
     })
 }
 
@@ -425,7 +425,7 @@ pub(in crate::peer) fn encode_check_answer(answer: &CheckAnswer) -> wire::CheckR
             outcomes: outcomes.iter().map(encode_repair_outcome).collect(),
         }),
         CheckAnswer::Pending(count) => Reply::Pending(*count),
-        CheckAnswer::Claimed(is_granted) => Reply::Claimed(*is_granted),
+        CheckAnswer::Granted(is_granted) => Reply::Granted(*is_granted),
     };
     wire::CheckReply { reply: Some(reply) }
 }

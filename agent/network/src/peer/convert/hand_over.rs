@@ -46,8 +46,8 @@ fn decode_view(view: wire::HomeView) -> Decoded<(HomeKey, HomeView)> {
     let acknowledged = decode_tenure(view.acknowledged)?;
     let decoded = HomeView {
         latest: decode_tenure(view.latest)?,
-        claim: decode_tenure(view.claim)?,
-        acknowledgement: acknowledged.map(|claim| Acknowledgement { claim, is_closed }),
+        bid: decode_tenure(view.bid)?,
+        acknowledgement: acknowledged.map(|bid| Acknowledgement { bid, is_closed }),
         is_serving: view.is_serving,
         is_enforced: view.is_enforced,
         is_unfenced: view.is_unfenced,
@@ -64,8 +64,8 @@ fn encode_view((key, view): (&HomeKey, &HomeView)) -> wire::HomeView {
             HomeKey::Site(name) => Some(encode_text(name, SHORT_BYTES_MAX)),
         },
         latest: view.latest.map(encode_tenure),
-        claim: view.claim.map(encode_tenure),
-        acknowledged: view.acknowledgement.map(|it| encode_tenure(it.claim)),
+        bid: view.bid.map(encode_tenure),
+        acknowledged: view.acknowledgement.map(|it| encode_tenure(it.bid)),
         is_closed: view.acknowledgement.is_some_and(|it| it.is_closed),
         is_serving: view.is_serving,
         is_enforced: view.is_enforced,

@@ -384,7 +384,7 @@ impl MeshHost for Host {
             })),
             RowCheckRequest::Part(..) => CheckAnswer::Part(None),
             RowCheckRequest::Keyless(_) => CheckAnswer::Keyless(Default::default()),
-            RowCheckRequest::Claim(..) => CheckAnswer::Claimed(true),
+            RowCheckRequest::Lease(..) => CheckAnswer::Granted(true),
             RowCheckRequest::Pending => CheckAnswer::Pending(7),
         })
     }

@@ -1,4 +1,4 @@
-//! Takes a home over: catches up, claims it, and waits for the fence.
+//! Takes a home over: catches up, bids for it, and waits for the fence.
 
 use super::balancers::BalancerLog;
 use super::members::{HomeInputs, HomeMember};
@@ -7,21 +7,21 @@ use super::state::{Home, HomeObstacle, Request};
 use crate::time::Mono;
 use std::time::Duration;
 
-/// How long a claim waits at the fence for the last commits, which may wait for a lock, for example. After this time the claim is dropped
+/// How long a bid waits at the fence for the last commits, which may wait for a lock, for example. After this time the bid is dropped
 /// if the holder is healthy, and the holder resumes.
 const FENCE_MAX: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Claim {
+pub(super) struct Bid {
     pub tenure: Tenure,
     /// The time at which all members had closed, that is, had ended the sessions of the home's balancers.
     closed_at: Option<Mono>,
-    /// Has the holder answered during this claim?
+    /// Has the holder answered during this bid?
     has_heard_holder: bool,
 }
 
 impl Home {
-    /// The members whose commits a claim needs.
+    /// The members whose commits a bid needs.
     fn writers<'a>(&self, inputs: &'a HomeInputs<'_>) -> impl Iterator<Item = &'a HomeMember<'a>> {
         let has_written = |it: &&HomeMember<'_>| it.view(&self.key).is_unfenced;
         let is_forced = self.request == Some(Request::Force);
@@ -33,9 +33,9 @@ impl Home {
         writers.filter(move |_| !is_forced)
     }
 
-    /// Claims the home if there is an occasion and this node has caught up. Applications keep their old home while this node applies its
+    /// Bids for the home if there is an occasion and this node has caught up. Applications keep their old home while this node applies its
     /// backlog.
-    pub fn consider_claim(&mut self, inputs: &HomeInputs<'_>, log: &BalancerLog) {
+    pub fn consider_bid(&mut self, inputs: &HomeInputs<'_>, log: &BalancerLog) {
         let occasion = self.find_occasion(inputs, log).unwrap_or_else(|obstacle| {
             self.obstacle = Some(obstacle);
             None
@@ -59,7 +59,7 @@ impl Home {
                 node: inputs.me.node,
             };
             self.occasion_since = None;
-            self.claim = Some(Claim {
+            self.bid = Some(Bid {
                 tenure,
                 closed_at: None,
                 has_heard_holder: self.holder(inputs).is_some_and(|it| it.is_heard),
@@ -67,50 +67,50 @@ impl Home {
         }
     }
 
-    pub fn continue_claim(&mut self, inputs: &HomeInputs<'_>, log: &mut BalancerLog) {
-        let is_beaten = self.rival_claim(inputs).max(self.stored.latest);
+    pub fn continue_bid(&mut self, inputs: &HomeInputs<'_>, log: &mut BalancerLog) {
+        let is_beaten = self.rival_bid(inputs).max(self.stored.latest);
         let hears_holder = self.holder(inputs).map(|it| it.is_heard);
-        // The claim is dropped in two cases. If other members still hear a silent holder, the holder has not failed, so this node needs a
-        // fence that it can't get. If the holder falls silent during the claim, this node may be the one that is cut off, so it must check
-        // again whether it has an occasion to claim.
-        let is_out_of_reach = |it: &Claim| {
+        // The bid is dropped in two cases. If other members still hear a silent holder, the holder has not failed, so this node needs a
+        // fence that it can't get. If the holder falls silent during the bid, this node may be the one that is cut off, so it must check
+        // again whether it has an occasion to bid.
+        let is_out_of_reach = |it: &Bid| {
             let has_fallen_silent = it.has_heard_holder && hears_holder == Some(false);
             (has_fallen_silent || self.second_hand(inputs).next().is_some())
                 && self.request != Some(Request::Force)
         };
-        let is_valid = |it: &Claim| {
+        let is_valid = |it: &Bid| {
             Some(it.tenure) > is_beaten && self.is_eligible(inputs) && !is_out_of_reach(it)
         };
-        let Some(mut claim) = self.claim.filter(is_valid) else {
-            self.claim = None;
+        let Some(mut bid) = self.bid.filter(is_valid) else {
+            self.bid = None;
             return;
         };
-        claim.has_heard_holder |= hears_holder == Some(true);
+        bid.has_heard_holder |= hears_holder == Some(true);
         let writers: Vec<_> = self.writers(inputs).filter(|it| it.is_heard).collect();
         self.followed.extend(writers.iter().map(|it| it.node));
         let closed = Some(Acknowledgement {
-            claim: claim.tenure,
+            bid: bid.tenure,
             is_closed: true,
         });
         let mut members = inputs.heard_servers();
         if let Some(open) = members.find(|it| it.view(&self.key).acknowledgement != closed) {
             self.obstacle = Some(HomeObstacle::Open(open.node));
-            claim.closed_at = None;
-            self.claim = Some(claim);
+            bid.closed_at = None;
+            self.bid = Some(bid);
             return;
         }
         let now = inputs.now.mono;
         // Times are whole milliseconds. A WAL position that was read in the current millisecond may be older than the fence, so the fence
         // counts from the next millisecond.
-        let closed_at = *claim.closed_at.get_or_insert(Mono(now.0 + 1));
+        let closed_at = *bid.closed_at.get_or_insert(Mono(now.0 + 1));
         let Some(ahead) = writers.iter().find(|it| !it.is_applied_as_of(closed_at)) else {
-            return self.begin_tenure(claim.tenure, inputs, log);
+            return self.begin_tenure(bid.tenure, inputs, log);
         };
         self.obstacle = Some(HomeObstacle::Behind(ahead.node));
         let can_resume = |it: &HomeMember<'_>| it.has_server() && it.standing() == Standing::Able;
         let gives_up =
             now.since(closed_at) > FENCE_MAX && self.holder(inputs).is_some_and(can_resume);
-        self.claim = (!gives_up).then_some(claim);
+        self.bid = (!gives_up).then_some(bid);
     }
 
     fn begin_tenure(&mut self, tenure: Tenure, inputs: &HomeInputs<'_>, log: &mut BalancerLog) {
@@ -127,7 +127,7 @@ impl Home {
             self.note_unfenced_holder(node, inputs.now.wall);
         }
         (self.serving, self.stored.latest) = (Some(tenure), Some(tenure));
-        (self.claim, self.closing, self.request) = (None, None, None);
+        (self.bid, self.closing, self.request) = (None, None, None);
         (self.stored.is_unfenced, self.stored.is_behind) = (true, false);
         for (_, balancer) in log.of_mut(&self.key) {
             if balancer.is_asking(inputs.now.mono) {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 /// A request of the node that decides. The durations are those for which its repairs are valid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Claim {
+pub enum CollisionLease {
     /// Before it reads the rows.
     Acquire(Duration),
     /// Before it orders repairs. Fails if another node has had the table since.
@@ -20,18 +20,24 @@ pub enum Claim {
 
 /// One node's grants: each table's holder, and the expiry.
 #[derive(Debug, Default)]
-pub struct CollisionClaims(BTreeMap<String, (NodeId, Mono)>);
+pub struct CollisionLeases(BTreeMap<String, (NodeId, Mono)>);
 
-impl CollisionClaims {
+impl CollisionLeases {
     /// Returns whether `from` has the table.
-    pub fn answer(&mut self, table: &str, from: NodeId, claim: Claim, now: Mono) -> bool {
+    pub fn answer(&mut self, table: &str, from: NodeId, lease: CollisionLease, now: Mono) -> bool {
         let held = self.0.get(table).copied();
         let is_own = held.is_some_and(|(holder, _)| holder == from);
-        let valid = match claim {
-            Claim::Acquire(valid) if is_own || held.is_none_or(|(_, until)| until <= now) => valid,
-            Claim::Renew(valid) if is_own => valid,
-            Claim::Release if is_own => return self.0.remove(table).is_some(),
-            Claim::Acquire(_) | Claim::Renew(_) | Claim::Release => return false,
+        let valid = match lease {
+            CollisionLease::Acquire(valid)
+                if is_own || held.is_none_or(|(_, until)| until <= now) =>
+            {
+                valid
+            }
+            CollisionLease::Renew(valid) if is_own => valid,
+            CollisionLease::Release if is_own => return self.0.remove(table).is_some(),
+            CollisionLease::Acquire(_) | CollisionLease::Renew(_) | CollisionLease::Release => {
+                return false;
+            }
         };
         let until = now.plus(valid + ORDERED_FOR.saturating_sub(ORDER_MAX));
         self.0.insert(
@@ -43,22 +49,22 @@ impl CollisionClaims {
 }
 
 /// Have all nodes agreed?
-pub(super) async fn claim_all<H: Rows>(
+pub(super) async fn request_lease<H: Rows>(
     host: &H,
     table: &str,
-    claim: Claim,
+    lease: CollisionLease,
 ) -> Result<bool, ComparisonFailure> {
     let mut nodes = host.nodes();
     nodes.sort_unstable();
-    // Two claimants meet at the first node, and not crosswise.
-    if matches!(claim, Claim::Acquire(_))
+    // Two requesters meet at the first node, and not crosswise.
+    if matches!(lease, CollisionLease::Acquire(_))
         && !nodes.is_empty()
-        && !host.claim(nodes.remove(0), table, claim).await?
+        && !host.lease(nodes.remove(0), table, lease).await?
     {
         return Ok(false);
     }
     Ok(
-        !try_join_all(nodes.into_iter().map(|node| host.claim(node, table, claim)))
+        !try_join_all(nodes.into_iter().map(|node| host.lease(node, table, lease)))
             .await?
             .contains(&false),
     )

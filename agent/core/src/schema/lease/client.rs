@@ -1,7 +1,7 @@
 //! Decides when a node requests, keeps and releases the schema lease.
 //!
 //! The shell passes in its observations, carries out each [`LeaseAction`], and calls again at
-//! [`LeaseClaim::next_wake`].
+//! [`LeaseClient::next_wake`].
 
 use super::arrival::{awaited_author, unsent_author};
 use super::{Announcement, Denial, HOLD, RequestKind, SchemaRequest, SchemaResponse, Term};
@@ -117,7 +117,7 @@ pub enum LeaseAction {
         until: Mono,
     },
     /// Wait a moment until no transaction uses the lease, close it, and write its end mark. Answered by
-    /// [`LeaseClaim::note_ended`] or [`LeaseClaim::still_used`].
+    /// [`LeaseClient::note_ended`] or [`LeaseClient::still_used`].
     End {
         /// The lease's term.
         term: Term,
@@ -210,7 +210,7 @@ enum Phase {
 
 /// This node's own part.
 #[derive(Debug, Clone)]
-pub struct LeaseClaim {
+pub struct LeaseClient {
     phase: Phase,
     /// The newest lease that was heard of.
     newest: Term,
@@ -230,11 +230,11 @@ pub struct FoundLease {
     pub until: Mono,
 }
 
-impl LeaseClaim {
+impl LeaseClient {
     /// An agent that starts. `last` is the last lease of this node, `open` the same where it has not
     /// ended: it goes on if a majority still has it for this node's.
     #[must_use]
-    pub fn start(last: Term, open: Option<FoundLease>, now: Mono) -> LeaseClaim {
+    pub fn start(last: Term, open: Option<FoundLease>, now: Mono) -> LeaseClient {
         let phase = match open {
             None => Phase::Rest { retry: now },
             Some(found) => Phase::Held(HeldLease {
@@ -250,7 +250,7 @@ impl LeaseClaim {
                 awaited: false,
             }),
         };
-        LeaseClaim {
+        LeaseClient {
             phase,
             newest: last,
             last,
@@ -327,7 +327,7 @@ impl LeaseClaim {
         }
     }
 
-    /// When to call [`LeaseClaim::step`] again if nothing happens before; `None`: not at all.
+    /// When to call [`LeaseClient::step`] again if nothing happens before; `None`: not at all.
     #[must_use]
     pub fn next_wake(
         &self,
@@ -407,7 +407,7 @@ impl LeaseClaim {
             return self.give_up(pending, voters, Mono(0));
         }
         if is_granted(pending, voters) {
-            // This node has told the claimant of a newer lease which one was its last.
+            // This node has told the requester of a newer lease which one was its last.
             if voters.newest > pending.term {
                 return self.give_up(pending, voters, now);
             }
