@@ -95,10 +95,12 @@ CREATE OR REPLACE FUNCTION pgaa.late_commit_id(term int8, ticket int8) RETURNS i
 -- The entries of the undo log that are only needed until all members have applied them.
 CREATE OR REPLACE FUNCTION pgaa.expiring_undo_log() RETURNS TABLE (place tid, writer xid) LANGUAGE sql STABLE AS $function$
 SELECT u.ctid, u.xmin
-  FROM pgaa.term AS t
+  -- In the condition below, these functions could run for each entry.
+  FROM (SELECT r.id, CASE WHEN pgaa.is_superseded(r.id) THEN 9223372036854775807 ELSE pgaa.watermark_of(r.id) END
+          FROM pgaa.term AS r OFFSET 0) AS t(id, bound)
  CROSS JOIN LATERAL (
        SELECT e.ctid, e.xmin, e.ticket FROM pgaa.undo_log AS e
-        WHERE e.term = t.id AND e.ticket < CASE WHEN pgaa.is_superseded(t.id) THEN 9223372036854775807 ELSE pgaa.watermark_of(t.id) END
+        WHERE e.term = t.id AND e.ticket < t.bound
         ORDER BY e.ticket OFFSET 0) AS u
  WHERE (t.id, u.ticket) NOT IN (SELECT c.term, c.ticket FROM pgaa.late_commit AS c)
 $function$;
