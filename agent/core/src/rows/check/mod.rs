@@ -185,6 +185,25 @@ impl CheckedTable {
         self.repaired.is_empty() && self.open.iter().all(told)
     }
 
+    /// The rows that have blocked a repair, and whose collision is left to their own check.
+    #[must_use]
+    pub fn unchecked_rivals(&self) -> Vec<Key> {
+        let is_new = |key: &&Key| {
+            !self.has_yielded
+                && !self.outlived.contains_key(*key)
+                && !self.resolutions.contains_key(*key)
+                && !self.equal.contains(*key)
+        };
+        self.conflicting.iter().filter(is_new).cloned().collect()
+    }
+
+    /// Adds the repairs of a later round, of other rows.
+    pub fn add_repairs(&mut self, later: CheckedTable) {
+        self.repaired.extend(later.repaired);
+        self.conflicting.extend(later.conflicting);
+        self.outlived.extend(later.outlived);
+    }
+
     fn note_equal<H: Rows>(&mut self, host: &H, key: Key, states: &[RowState]) {
         let me = host.me();
         let nodes = host.nodes();

@@ -327,7 +327,8 @@ async fn check_queue(
     let pending = queued
         .extract_if(.., |one| (backlog || one.is_whole()) && is_pending(one))
         .count();
-    if queued.is_empty() {
+    let tried = queued.len();
+    if tried == 0 {
         return Ok(REST);
     }
     let queued = comparable_now(node, queued).await?;
@@ -336,7 +337,7 @@ async fn check_queue(
     let left = if rows.is_empty() {
         Remaining::AwaitingOperator
     } else {
-        check_round(node, participants, rows, state).await?
+        check_round(node, participants, (rows, backlog), state).await?
     };
     if !matches!(left, Remaining::Open | Remaining::Yielded) && !tables.is_empty() {
         let ordered = Vec::from_iter(tables.iter().filter(|it| it.ordered.is_some()).cloned());
@@ -347,7 +348,7 @@ async fn check_queue(
     Ok(match left {
         Remaining::AwaitingOperator => FOR_PEOPLE,
         Remaining::Yielded => REST,
-        Remaining::Open | Remaining::Equal if pending > 0 => REST,
+        Remaining::Open | Remaining::Equal if pending > tried => REST,
         Remaining::Open | Remaining::Equal if backlog => Duration::ZERO,
         Remaining::Open | Remaining::Equal => SOON,
     })
@@ -452,7 +453,7 @@ fn trailing_removed_node(node: &AgentState) -> Option<String> {
 async fn check_round(
     node: &Arc<RowsContext>,
     participants: &Participants<'_>,
-    queued: Vec<QueuedRow>,
+    (queued, backlog): (Vec<QueuedRow>, bool),
     state: &mut CheckState,
 ) -> anyhow::Result<Remaining> {
     let queued = with_present_keys(node, queued).await?;
@@ -464,6 +465,9 @@ async fn check_round(
     let mut rounds = check_rows(&MemberRows::new(participants), &candidates, true)
         .await
         .map_err(to_error)?;
+    if backlog {
+        check_rivals(participants, &mut rounds).await;
+    }
     let took = node.clocks.mono().since(began);
     debug!("{} queued rows were compared in {took:?}", exact.len());
     super::incidents::record_incidents(participants, &exact, &rounds).await?;
@@ -477,6 +481,25 @@ async fn check_round(
         true if rounds.values().any(CheckedTable::has_problems) => Remaining::AwaitingOperator,
         true => Remaining::Equal,
     })
+}
+
+/// Only the newer row's check decides a collision, and in a long queue its turn may be far off.
+async fn check_rivals(
+    participants: &Participants<'_>,
+    rounds: &mut BTreeMap<String, CheckedTable>,
+) {
+    let rivals =
+        |(table, round): (&String, &CheckedTable)| (table.clone(), round.unchecked_rivals());
+    let mut rivals = BTreeMap::from_iter(rounds.iter().map(rivals));
+    rivals.retain(|_, keys| !keys.is_empty());
+    if rivals.is_empty() {
+        return;
+    }
+    // They are queued anyway, so a failure only delays them.
+    let found = check_rows(&MemberRows::new(participants), &rivals, true).await;
+    for (table, later) in found.unwrap_or_default() {
+        rounds.entry(table).or_default().add_repairs(later);
+    }
 }
 
 fn to_error(failure: ComparisonFailure) -> anyhow::Error {
