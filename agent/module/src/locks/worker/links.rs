@@ -17,8 +17,11 @@ use std::os::unix::net::{UnixListener, UnixStream};
 /// A `SELECT` would describe its result before the `COPY` begins.
 const COMMAND: &CStr = c"DO $$BEGIN PERFORM pgaa.serve_locks(); END$$";
 
-/// The time for a connection to bring its first message.
-const GREETING_MAX_MS: Millis = 5_000;
+/// The time for the peer's kernel to accept a connection.
+const ACCEPT_MAX_MS: Millis = 5_000;
+
+/// The time for a connection to bring its first message. On an overloaded server each new attempt would add a login.
+const GREETING_MAX_MS: Millis = 20_000;
 
 /// The pause after a failed attempt, and after an error of the server, which it logs. A peer of the previous release raises one.
 const RETRY_MS: Millis = 500;
@@ -159,6 +162,9 @@ impl Link {
         };
         self.transport = match self.transport {
             _ if now > self.opened_at + GREETING_MAX_MS => return Err(0),
+            Transport::Dialing(_, WRITABLE) if now > self.opened_at + ACCEPT_MAX_MS => {
+                return Err(0);
+            }
             Transport::Dialing(connection, event) => {
                 match connection.poll(event).map_err(|_| RETRY_MS)? {
                     Some(next) => Transport::Dialing(connection, next),
