@@ -22,9 +22,13 @@ impl Upkeep {
         {
             return Ok(());
         }
-        self.0 = LaneHolders::default();
+        let before = std::mem::take(&mut self.0);
         node.postgres.ddl.share_sequences().await?;
-        node.postgres.ddl.pass_lanes(|| lane_holders(node)).await?;
+        // Each node's turn with the schema lease would delay a join, after which the lanes move again. Only a new member can't wait.
+        let has_newcomer = members.ready.iter().any(|it| !before.ready.contains(it));
+        if has_newcomer || members.ready.len() == members.members.len() {
+            node.postgres.ddl.pass_lanes(|| lane_holders(node)).await?;
+        }
         self.0 = members;
         Ok(())
     }
