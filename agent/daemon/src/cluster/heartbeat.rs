@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// The interval between two heartbeats of a mesh whose edges are made.
+/// The interval between two heartbeats of a mesh whose edges are made, unless it is large or idle.
 const BEAT: Duration = Duration::from_secs(1);
 
 /// How soon a node that writes no heartbeats checks that again: readiness waits for the first to arrive.
@@ -43,16 +43,14 @@ pub async fn write_heartbeats(node: Arc<AgentState>) {
         }
         let hurry = *forming.borrow_and_update();
         let is_idle = *idle.borrow_and_update();
+        let members = node.cluster.with_roster(|it| it.members().len());
+        let poll = poll_interval(members.unwrap_or_default());
         let pause = if hurry {
-            poll_interval(
-                node.cluster
-                    .with_roster(|it| it.members().len())
-                    .unwrap_or_default(),
-            )
+            poll
         } else if is_idle {
             IDLE_PERIOD
         } else {
-            BEAT
+            (poll * 2).clamp(BEAT, IDLE_PERIOD)
         };
         let result = node.write_heartbeat().await;
         let error = result
