@@ -28,17 +28,17 @@ use std::sync::Arc;
 pub struct MeshService(pub Arc<DaemonContext>);
 
 impl MeshService {
-    fn roster(&self) -> Result<Roster, Refusal> {
-        self.with_roster(Roster::clone)
+    fn roster(&self) -> Result<Arc<Roster>, Refusal> {
+        self.0.cluster.roster().ok_or_else(no_cluster)
     }
 
     fn with_roster<T>(&self, read: impl FnOnce(&Roster) -> T) -> Result<T, Refusal> {
-        let text = "this node is in no cluster yet";
-        self.0
-            .cluster
-            .with_roster(read)
-            .ok_or_else(|| Refusal::new("not_a_member", text))
+        self.0.cluster.with_roster(read).ok_or_else(no_cluster)
     }
+}
+
+fn no_cluster() -> Refusal {
+    Refusal::new("not_a_member", "this node is in no cluster yet")
 }
 
 #[tonic::async_trait]
@@ -89,7 +89,7 @@ impl MeshHost for MeshService {
             .cluster
             .merge(&offer, now)
             .map_err(|error| Refusal::new("parted", &error.to_string()))?;
-        let mut roster = self.roster()?;
+        let roster = self.roster()?;
         let older = |node: &NodeId, version: u64| {
             roster
                 .record(*node)
@@ -102,11 +102,11 @@ impl MeshHost for MeshService {
             .filter(|(n, v)| older(n, **v))
             .map(|(n, _)| *n)
             .collect();
-        roster.retain_records(|record| {
+        let newer = roster.with_records(|record| {
             have.get(&record.node)
                 .is_none_or(|version| *version < record.version)
         });
-        Ok((roster, want))
+        Ok((newer, want))
     }
 
     async fn catalog(&self) -> Result<CatalogAnswer, Refusal> {

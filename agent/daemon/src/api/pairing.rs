@@ -111,7 +111,7 @@ impl PairingHost for PairingService {
             certificate_der: certificate.to_vec(),
             ca_der: ca.to_vec(),
             keyring,
-            roster,
+            roster: Arc::unwrap_or_clone(roster),
         })
     }
 }

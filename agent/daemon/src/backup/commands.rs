@@ -30,7 +30,7 @@ fn require_tool(node: &BackupContext) -> anyhow::Result<&PgBackRest> {
     )
 }
 
-fn require_roster(node: &AgentState) -> anyhow::Result<Roster> {
+fn require_roster(node: &AgentState) -> anyhow::Result<Arc<Roster>> {
     node.cluster.roster().context("this node is in no cluster")
 }
 
@@ -157,7 +157,7 @@ pub async fn read_contents(node: &BackupContext) -> anyhow::Result<Vec<StanzaCon
         .await?;
     let roster = node.cluster.roster();
     Ok(with_announcements(contents, &|stanza| {
-        announcement_for(node, roster.as_ref(), stanza)
+        announcement_for(node, roster.as_deref(), stanza)
     }))
 }
 

@@ -173,7 +173,7 @@ impl BackupKeeper {
         }
         self.archive(now).await;
         self.start_next_job(now);
-        self.publish(roster.as_ref(), now);
+        self.publish(roster.as_deref(), now);
     }
 
     fn stanza(&self) -> Option<Stanza> {

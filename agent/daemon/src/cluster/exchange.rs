@@ -250,9 +250,7 @@ async fn note_refusal(node: &ClusterContext, peer: NodeId, address: SocketAddr, 
 
 /// The roster with the records of `nodes` alone.
 fn roster_subset(roster: &Roster, nodes: &BTreeSet<NodeId>) -> Roster {
-    let mut some = roster.clone();
-    some.retain_records(|record| nodes.contains(&record.node));
-    some
+    roster.with_records(|record| nodes.contains(&record.node))
 }
 
 /// Fetches a member's tables when its digest is neither ours nor the one we have.

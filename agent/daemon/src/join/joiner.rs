@@ -20,6 +20,7 @@ use pgaa_core::time::Mono;
 use pgaa_network::peer::PeerError;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -75,7 +76,7 @@ impl JoinHost for Joiner<'_> {
     }
 
     fn roster(&self) -> JoinResult<Roster> {
-        let roster = self.0.cluster.roster();
+        let roster = self.0.cluster.roster().map(Arc::unwrap_or_clone);
         roster.ok_or_else(|| JoinFailure::new("this node is in no cluster"))
     }
 

@@ -163,7 +163,7 @@ async fn export_unsent(node: &Arc<JoinContext>) -> anyhow::Result<()> {
         .cluster
         .roster()
         .into_iter()
-        .flat_map(|roster| roster.records.into_values())
+        .flat_map(|roster| Arc::unwrap_or_clone(roster).records.into_values())
     {
         let member = (record.node, record.epoch);
         if let Some(confirmed) = resync::confirmed_position(node, member).await? {

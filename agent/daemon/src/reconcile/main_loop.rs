@@ -303,7 +303,7 @@ impl Reconciler {
             &mut self.memory,
             self.node.id(),
             observation.lifecycle.stage,
-            observation.roster.as_ref(),
+            observation.roster.as_deref(),
             &observation.observed,
             observation.now.mono,
         );
@@ -315,7 +315,12 @@ impl Reconciler {
 
     fn note_outcome(&mut self, observation: &Observation, outcome: &PlanOutcome) {
         let now = self.node.clocks.mono();
-        reconcile::note_outcome(&mut self.memory, outcome, observation.roster.as_ref(), now);
+        reconcile::note_outcome(
+            &mut self.memory,
+            outcome,
+            observation.roster.as_deref(),
+            now,
+        );
         if outcome.failure != self.last_failure {
             if let Some(failure) = &outcome.failure {
                 warn!("{failure}");

@@ -80,8 +80,7 @@ async fn outdated_members(
 /// Asks a member which release it runs. `None` if it doesn't answer, or has just started.
 async fn running_release(peers: &Peers, roster: &Roster, member: &NodeRecord) -> Option<Release> {
     let (node, address) = (member.node, member.endpoints.grpc);
-    let mut offer = roster.clone();
-    offer.retain_records(|_| false);
+    let offer = roster.with_records(|_| false);
     let (theirs, _) = peers
         .exchange(node, address, BTreeMap::new(), offer)
         .await

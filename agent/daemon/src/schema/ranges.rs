@@ -203,11 +203,8 @@ pub(super) fn overlap_finding(node: &SchemaContext) -> Option<Finding> {
 
 /// The ordinals of the members.
 fn member_ordinals(node: &AgentState) -> Vec<i32> {
-    let records = node
-        .cluster
-        .roster()
-        .into_iter()
-        .flat_map(|roster| roster.records.into_values());
+    let roster = node.cluster.roster();
+    let records = roster.iter().flat_map(|roster| roster.records.values());
     records
         .filter_map(|record| Some(record.ordinal?.0.into()))
         .collect()

@@ -17,6 +17,7 @@ use pgaa_core::quorum::is_majority;
 use pgaa_core::time::{Mono, Now};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 use thiserror::Error;
 use tokio::sync::{Notify, watch};
@@ -38,7 +39,8 @@ pub enum LearnError {
 #[derive(Debug, Default)]
 struct Inner {
     lifecycle: Lifecycle,
-    roster: Option<Roster>,
+    /// Shared, because its size grows with the square of the members.
+    roster: Option<Arc<Roster>>,
     /// When each record arrived here.
     arrived: BTreeMap<NodeId, Mono>,
     reachability: Reachability,
@@ -71,7 +73,7 @@ impl ClusterState {
     pub fn load(me: NodeId, store: Store) -> Result<ClusterState, DurableError> {
         let known = Inner {
             lifecycle: store.lifecycle()?,
-            roster: store.roster()?,
+            roster: store.roster()?.map(Arc::new),
             ..Inner::default()
         };
         Ok(ClusterState {
@@ -126,13 +128,13 @@ impl ClusterState {
 
     /// The roster, once there is one.
     #[must_use]
-    pub fn roster(&self) -> Option<Roster> {
+    pub fn roster(&self) -> Option<Arc<Roster>> {
         self.lock().roster.clone()
     }
 
-    /// Looks something up in the roster without copying it.
+    /// Looks something up in the roster.
     pub fn with_roster<T>(&self, read: impl FnOnce(&Roster) -> T) -> Option<T> {
-        self.lock().roster.as_ref().map(read)
+        self.lock().roster.as_deref().map(read)
     }
 
     /// Every other node that has a record, and where its agent is.
@@ -157,7 +159,7 @@ impl ClusterState {
         self.store.set_roster(&roster)?;
         let arrived = roster.all_records().map(|record| (record.node, now.mono));
         known.arrived.extend(arrived);
-        known.roster = Some(roster);
+        known.roster = Some(Arc::new(roster));
         drop(known);
         self.changed.notify_one();
         Ok(())
@@ -183,7 +185,7 @@ impl ClusterState {
         for node in &update.outcome.updated {
             known.arrived.insert(*node, now.mono);
         }
-        known.roster = Some(update.roster);
+        known.roster = Some(Arc::new(update.roster));
         drop(known);
         if update.fetch_catalogs {
             self.record_changed.notify_one();
@@ -199,7 +201,7 @@ impl ClusterState {
         let mut known = self.lock();
         let me = record.node;
         if let Some(roster) = &mut known.roster
-            && roster.learn(&record)
+            && Arc::make_mut(roster).learn(&record)
         {
             known.arrived.insert(me, now);
         }
@@ -213,12 +215,12 @@ impl ClusterState {
     /// Changes the roster, durably: for removing a member.
     pub fn amend_roster<T>(&self, change: impl FnOnce(&mut Roster) -> T) -> Result<T, LearnError> {
         let mut known = self.lock();
-        let Some(mut roster) = known.roster.clone() else {
+        let Some(mut roster) = known.roster.as_deref().cloned() else {
             return Err(LearnError::NoCluster);
         };
         let result = change(&mut roster);
         self.store.set_roster(&roster)?;
-        known.roster = Some(roster);
+        known.roster = Some(Arc::new(roster));
         drop(known);
         self.changed.notify_one();
         self.record_changed.notify_one();
@@ -266,7 +268,7 @@ impl ClusterState {
         };
         known.lifecycle.stage == Stage::Left
             || known.lifecycle.replaced
-            || !known.removed_by.is_empty() && known.roster.as_ref().is_some_and(is_outvoted)
+            || !known.removed_by.is_empty() && known.roster.as_deref().is_some_and(is_outvoted)
     }
 
     /// Why another part of the cluster was refused, or refuses this node, if so.

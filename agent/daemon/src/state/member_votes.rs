@@ -157,8 +157,7 @@ pub async fn confirm_join(
     if known_link.is_some() {
         let record = roster.record(joiner);
         let address = record.context("its record is missing")?.endpoints.grpc;
-        let mut offer = roster.clone();
-        offer.retain_records(|_| false);
+        let offer = roster.with_records(|_| false);
         let versions = roster.versions();
         let exchanged = node.peers.exchange(joiner, address, versions, offer).await;
         exchanged.map_err(|_| UndecidedChange)?;

@@ -212,10 +212,23 @@ impl Roster {
             .or_else(|| self.witnesses.remove(&node))
     }
 
-    /// Keeps only these records.
-    pub fn retain_records(&mut self, keep: impl Fn(&NodeRecord) -> bool) {
-        self.records.retain(|_, record| keep(record));
-        self.witnesses.retain(|_, record| keep(record));
+    /// A copy that has only these records.
+    #[must_use]
+    pub fn with_records(&self, keep: impl Fn(&NodeRecord) -> bool) -> Roster {
+        let copy = |records: &BTreeMap<NodeId, NodeRecord>| {
+            let kept = records.iter().filter(|(_, record)| keep(record));
+            kept.map(|(node, record)| (*node, record.clone())).collect()
+        };
+        Roster {
+            decree: self.decree.clone(),
+            lineage: self.lineage.clone(),
+            records: copy(&self.records),
+            witnesses: copy(&self.witnesses),
+            tombstones: self.tombstones.clone(),
+            keys: self.keys.clone(),
+            config: self.config.clone(),
+            history: self.history.clone(),
+        }
     }
 
     /// Joins `other` into this roster. Nothing changes when it is refused.
@@ -314,7 +327,7 @@ impl Roster {
             .all_records()
             .filter(|record| self.is_kept_by_rekey(record));
         let kept: BTreeSet<NodeId> = kept.map(|record| record.node).collect();
-        self.retain_records(|record| kept.contains(&record.node));
+        *self = self.with_records(|record| kept.contains(&record.node));
     }
 
     /// Does the last change of the keys name this node with this key?

@@ -106,7 +106,7 @@ pub(super) async fn propose_change(
     }
 }
 
-fn require_roster(node: &AgentState) -> anyhow::Result<Roster> {
+fn require_roster(node: &AgentState) -> anyhow::Result<Arc<Roster>> {
     let roster = node.cluster.roster();
     roster.context("this node is in no cluster")
 }

@@ -109,7 +109,7 @@ pub async fn answer_request(
     Ok(LeaseAnswer {
         verdict,
         epoch: lease.epoch,
-        roster,
+        roster: Arc::unwrap_or_clone(roster),
     })
 }
 
