@@ -25,6 +25,8 @@ fn many_rows_and_many_large_ones_are_all_repaired() -> Result<()> {
             );
             eprintln!("{table}: {}", said.lines().next().unwrap_or_default());
         }
+        let queued = "select count(*) < 15000 from pgaa.suspects where relation = 'public.small'";
+        ensure!(a.sql(queued)? == "t", "each repaired row is queued");
         await_answer(
             cluster,
             &all,
@@ -41,6 +43,8 @@ fn many_rows_and_many_large_ones_are_all_repaired() -> Result<()> {
         ensure!(c.sql(times)? == a.sql(times)?, "the commit time is lost");
         let noted = "select count(*) from pgaa.repairs where after ->> 'n' = key[1]";
         ensure!(c.sql(noted)? == "25000");
+        let waited = a.ask_within(300, &["wait", "--for=repaired", "--timeout=5m"])?;
+        ensure!(waited.status.success(), "{waited:?}");
         // The sessions have the table's queries from before this change.
         cluster.change_schema("alter table small add note text default 'a'")?;
         a.application_sql("update small set note = 'b' where id <= 50")?;

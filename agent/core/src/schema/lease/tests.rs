@@ -147,6 +147,35 @@ fn a_restart_does_not_shorten_what_was_granted() {
 }
 
 #[test]
+fn the_stored_announcement_covers_the_later_ones_of_its_term() {
+    let mut mesh = Mesh::new();
+    let mut client = LeaseClient::start(Term(0), None, mesh.now);
+    mesh.step(1, &mut client, &WAITING, &[1, 2, 3]);
+    let term = mesh.voters[&id(2)].granted().term;
+    let announcement = |change| {
+        Some(Announcement {
+            term,
+            change,
+            is_concurrent: false,
+        })
+    };
+    let stored = [7, 8].map(|change| {
+        let request = SchemaRequest {
+            kind: RequestKind::Keep,
+            term,
+            last: term,
+            known: (1..=3).map(id).collect(),
+            announcement: announcement(change),
+        };
+        mesh.ask(id(1), &mut client, &request, &[2]);
+        mesh.voters[&id(2)].durable()
+    });
+    assert_eq!(stored[0], stored[1]);
+    assert!(stored[0].announcement > announcement(8));
+    assert_eq!(mesh.voters[&id(2)].granted().announcement, announcement(8));
+}
+
+#[test]
 fn a_lease_that_ran_out_is_awaited_unless_its_node_never_held_it() {
     for (held, who, waits) in [
         (true, &[1, 2, 3][..], true),
