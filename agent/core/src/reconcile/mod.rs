@@ -10,6 +10,7 @@
 
 pub mod idle;
 mod limits;
+pub mod overload;
 pub mod publish;
 pub mod report;
 pub mod sweep;

@@ -22,6 +22,7 @@ use pgaa_core::plan::check::check_plan;
 use pgaa_core::plan::memory::Memory;
 use pgaa_core::plan::{Plan, make_plan, roles, state_of};
 use pgaa_core::reconcile::idle::{IDLE_PERIOD, IdleTimer};
+use pgaa_core::reconcile::overload::ObservingTimes;
 use pgaa_core::reconcile::publish::{PublishedFacts, Publisher};
 use pgaa_core::reconcile::report::build_report;
 use pgaa_core::reconcile::{self, IDLE_INTERVAL, PlanOutcome};
@@ -68,8 +69,8 @@ pub struct Reconciler {
     /// When roles were published and applied last.
     roles_carried: Option<Mono>,
     idle: IdleTimer,
-    /// How long the last observation took.
-    observing_time: Duration,
+    /// How long the last observations took.
+    observing_times: ObservingTimes,
 }
 
 impl Reconciler {
@@ -106,7 +107,7 @@ impl Reconciler {
             had_module: false,
             roles_carried: None,
             idle: IdleTimer::default(),
-            observing_time: Duration::ZERO,
+            observing_times: ObservingTimes::default(),
         }
     }
 
@@ -127,7 +128,7 @@ impl Reconciler {
             self.systemd.watchdog();
             // Each member's news wakes the loop. On an overloaded machine it must leave time for the work that it awaits.
             let woken = async {
-                sleep(self.observing_time.min(IDLE_INTERVAL)).await;
+                sleep(self.observing_times.last().min(IDLE_INTERVAL)).await;
                 node.cluster.changed.notified().await;
             };
             tokio::select! {
@@ -159,7 +160,9 @@ impl Reconciler {
     async fn run_once(&mut self) -> Duration {
         let began = self.node.clocks.mono();
         let mut observation = self.observer.observe(&self.node).await;
-        self.observing_time = self.node.clocks.mono().since(began);
+        self.observing_times
+            .note(self.node.clocks.mono().since(began));
+        *self.node.server.poll_pause.lock() = self.observing_times.poll_pause();
         if blocked::keep_last_report(&self.node, &observation.observed) {
             return IDLE_INTERVAL;
         }

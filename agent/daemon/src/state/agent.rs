@@ -93,10 +93,14 @@ impl AgentState {
             .await?)
     }
 
-    /// Waits between two polls of tables: for `period`, or on an idle node until a commit ends that.
+    /// Waits between two polls of tables: for `period`, for longer on an overloaded node, and on an idle one until a commit ends that.
     pub async fn next_poll(&self, period: Duration) {
         let mut idle = self.server.watch_idle();
         if !*idle.borrow() {
+            let pause = self.server.poll_pause.lock().saturating_sub(period);
+            if !pause.is_zero() {
+                tokio::time::sleep(pause).await;
+            }
             return self.clocks.pulse(period).await;
         }
         tokio::select! {

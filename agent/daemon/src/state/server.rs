@@ -6,6 +6,7 @@ use pgaa_core::ids::DataEpoch;
 use pgaa_core::observed::PostgresFacts;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 use tokio::sync::watch;
 use tokio::sync::watch::Ref;
 
@@ -31,6 +32,8 @@ pub struct ServerState {
     migrated: watch::Sender<bool>,
     forming: watch::Sender<bool>,
     idle: watch::Sender<bool>,
+    /// See [`pgaa_core::reconcile::overload`].
+    pub poll_pause: Mutex<Duration>,
 }
 
 impl ServerState {
