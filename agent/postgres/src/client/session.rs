@@ -114,6 +114,9 @@ async fn drive_connection(
     }
 }
 
+/// The deadline of a first attempt to connect.
+const CONNECT_MAX: Duration = Duration::from_secs(5);
+
 impl Session {
     /// Connects.
     pub(crate) async fn open(
@@ -143,9 +146,14 @@ impl Session {
             .socket_dir
             .join(format!(".s.PGSQL.{}", address.port));
         let place = || format!("{}, database {database}", socket.display());
-        let time_limit = Duration::from_secs(5);
+        // The server finishes an abandoned login anyway, so on an overloaded machine retries would only add to the load. Observations
+        // and leases must notice a hung server in time.
+        let is_patient = !matches!(purpose, Purpose::Observe | Purpose::Lease);
+        let attempt = is_patient.then(|| TimedAttempt::start("connecting", CONNECT_MAX));
+        let time_limit = attempt.as_ref().map_or(CONNECT_MAX, TimedAttempt::limit);
         let opened = tokio::time::timeout(time_limit, config.connect(NoTls)).await;
         let Ok(opened) = opened else {
+            attempt.inspect(TimedAttempt::note_expiry);
             return Err(SqlError::TimedOut {
                 what: "connecting",
                 after: time_limit,
@@ -162,6 +170,7 @@ impl Session {
                 source,
             },
         })?;
+        attempt.inspect(TimedAttempt::note_success);
         // The task ends with the connection; its error reaches whoever waits on a statement.
         let (living, alive) = watch::channel(());
         let (in_use, dropped) = oneshot::channel();
