@@ -6,7 +6,7 @@ use super::slots::{SlotView, slot_holders};
 use super::{Inputs, Plan, View, edge_reports};
 use crate::cluster::lifecycle::Stage;
 use crate::cluster::reachability::Reach;
-use crate::cluster::record::{EdgeReport, EdgeState, JoinPhase};
+use crate::cluster::record::{EdgeReport, EdgeState, JoinPhase, NodeRecord};
 use crate::cluster::state::NodeState;
 use crate::finding::WaitingOn;
 use crate::ids::NodeId;
@@ -255,8 +255,11 @@ fn unlinked_nodes(view: &View<'_>, nodes: &BTreeSet<NodeId>) -> BTreeSet<NodeId>
             .get(node)
             .is_some_and(|e| e.state == EdgeState::Replicating);
         let record = view.roster.records.get(node);
-        let leaves = record.and_then(|r| r.edges.get(&me)).is_some_and(|edge| {
-            edge.state == EdgeState::Replicating || is_joining && has_backlog(edge)
+        let leaves = record.is_some_and(|it| {
+            it.edges.get(&me).is_some_and(|edge| {
+                edge.state == EdgeState::Replicating
+                    || is_joining && (has_backlog(edge) || awaits_resync(it, edge))
+            })
         });
         arrives && leaves && slots.contains(node)
     };
@@ -268,6 +271,12 @@ fn has_backlog(edge: &EdgeReport) -> bool {
     edge.state == EdgeState::Connecting
         && edge.spool.is_receiving
         && edge.spool.received > edge.position
+}
+
+/// A member that lacks another node's changes never applies a joiner's, which follow them. Its resynchronisation waits for the join.
+fn awaits_resync(member: &NodeRecord, edge: &EdgeReport) -> bool {
+    let is_lacking = |it: &EdgeReport| it.state == EdgeState::NeedsResync;
+    edge.state == EdgeState::Connecting && member.edges.values().any(is_lacking)
 }
 
 /// A joiner whose edges are all made goes on, by `next`, when they are seen alive both ways: with

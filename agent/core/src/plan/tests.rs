@@ -189,6 +189,28 @@ fn a_joiner_waits_for_a_member_that_is_restarting_but_for_no_other_joiner() {
 }
 
 #[test]
+fn a_joiner_does_not_wait_for_a_member_whose_resynchronisation_waits_for_it() {
+    for (own, other, ready) in [
+        (EdgeState::Connecting, EdgeState::Replicating, false),
+        (EdgeState::Connecting, EdgeState::NeedsResync, true),
+        (EdgeState::Missing, EdgeState::NeedsResync, false),
+    ] {
+        let mut world = World::converged();
+        world.lifecycle.stage = Stage::Joining(JoinPhase::Checking);
+        world.postgres_mut().gate_open = false;
+        for (provider, edge) in &mut world.record_mut(3).edges {
+            edge.state = if *provider == node(1) { own } else { other };
+        }
+        let text = world.text();
+        assert_eq!(
+            text.contains("do become ready"),
+            ready,
+            "{own:?}, {other:?}: {text}"
+        );
+    }
+}
+
+#[test]
 fn nothing_is_done_while_postgres_is_unknown() {
     let mut world = World::converged();
     world.observed.postgres = Fact::Unknown("connection refused".to_owned());
