@@ -469,7 +469,7 @@ fn nodes_begin_with_different_roles(cluster: &Cluster, a: &Node, b: &Node) -> Re
         node.stop_agent()?;
     }
     for node in cluster.nodes() {
-        node.sql_unsent("truncate pgaa.role, pgaa.role_here")?;
+        node.sql_unsent("delete from pgaa.role; delete from pgaa.role_here")?;
     }
     a.sql(
         "create role only_a in role staff; create role common login password 'a';

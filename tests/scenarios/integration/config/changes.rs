@@ -3,7 +3,9 @@
 use super::{AgentsServers, await_problems, await_value, fails, succeeds};
 use crate::{ASSEMBLY_MAX, RECOVERY_MAX, seconds};
 use anyhow::{Result, ensure};
+use pgaa_core::cluster::state::NodeState;
 use pgaa_harness::command::{run, server_file};
+use pgaa_harness::copies::DEFAULT_COPIES;
 use pgaa_harness::node::Node;
 use pgaa_harness::scenario::{play, play_unstarted};
 use std::fs;
@@ -231,6 +233,13 @@ fn an_editor_changes_the_mesh_and_a_reload_one_node() -> Result<()> {
         );
         await_value(cluster, &all, "work_mem", "8MB")?;
 
+        b.amend_agent(DEFAULT_COPIES)?;
+        b.stop_agent()?;
+        b.start_agent()?;
+        cluster.eventually(RECOVERY_MAX, "commits wait for a", |_| {
+            ensure!(b.status()?.durability.is_some_and(|it| it.copies == 2));
+            Ok(())
+        })?;
         let (files, pid) = (fs::read_to_string(b.config_file())?, b.agent_pid()?);
         b.amend_agent("[parameters]\ntemp_buffers = \"9MB\"\n[durability]\ncopies = \"two\"\n")?;
         fails(
@@ -240,11 +249,12 @@ fn an_editor_changes_the_mesh_and_a_reload_one_node() -> Result<()> {
         )?;
         ensure!(b.sql("show temp_buffers")? == "8MB");
         server_file(&b.config_file(), &files, 0o644)?;
-        b.amend_agent("[parameters]\ntemp_buffers = \"9MB\"\n[durability]\ncopies = 2\n")?;
+        b.amend_agent("[parameters]\ntemp_buffers = \"9MB\"\n[durability]\ncopies = 1\n")?;
         succeeds(b, &["config", "reload"])?;
         await_value(cluster, &[b], "temp_buffers", "9MB")?;
-        cluster.eventually(RECOVERY_MAX, "commits wait for a", |_| {
-            ensure!(b.status()?.durability.is_some_and(|it| it.copies == 2));
+        cluster.eventually(RECOVERY_MAX, "commits wait for no copy", |_| {
+            let status = b.status()?;
+            ensure!(status.node.state == NodeState::Ready && status.durability.is_none());
             Ok(())
         })?;
         ensure!(a.sql("show temp_buffers")? == "8MB" && b.status()?.answered_by.pid == pid);
