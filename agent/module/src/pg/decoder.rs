@@ -61,6 +61,15 @@ pub struct Changes {
     pub tuple: Vec<u8>,
 }
 
+impl Changes {
+    /// Works on the row. `None` if its table is gone.
+    pub fn with_row<T>(&self, work: impl FnOnce(Row) -> T) -> Option<T> {
+        let table = OpenRelation::cached(self.table)?;
+        // SAFETY: the tuple is one of this table.
+        Some(unsafe { Row::with_flat(&table, &self.tuple, work) })
+    }
+}
+
 #[derive(Clone, Copy)]
 #[repr(u32)]
 pub enum ChangeKind {
@@ -438,16 +447,11 @@ unsafe fn send_changes(
     position: u64,
 ) {
     for changes in all {
-        let Some(table) = OpenRelation::cached(changes.table) else {
-            continue;
-        };
-        // SAFETY: the tuple is one of this table.
-        unsafe {
-            Row::with_flat(&table, &changes.tuple, |row| {
-                for kind in changes.kinds {
-                    send_row(context, transaction, row, *kind, position);
-                }
-            });
-        }
+        changes.with_row(|row| {
+            for kind in changes.kinds {
+                // SAFETY: the caller's promise.
+                unsafe { send_row(context, transaction, row, *kind, position) };
+            }
+        });
     }
 }

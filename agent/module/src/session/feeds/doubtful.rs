@@ -32,34 +32,29 @@ impl DoubtfulKeys {
             return Vec::new();
         }
         let outdated = std::mem::take(&mut self.outdated).into_iter();
-        // SAFETY: each has only values of the key, whose types fit.
-        Vec::from_iter(outdated.map(|it| unsafe { self.note_message(table, it) }))
+        Vec::from_iter(outdated.map(|it| self.note_message(it)))
     }
 
-    /// Returns what the consumer gets.
-    ///
-    /// # Safety
-    ///
-    /// As for [`Row::with_flat`], with both tuples of the message.
-    pub unsafe fn note_message(&mut self, table: &Relation, message: ResentRow) -> Changes {
+    /// Returns what the consumer gets. The message's tuples must fit the table, as those of all [`Changes`].
+    pub fn note_message(&mut self, message: ResentRow) -> Changes {
         self.columns = message.columns;
-        let identify = |row: Row| {
-            let hash = resent_row::hash_key(&self.columns, |_| row);
-            (hash, key_text(&self.columns, |_| row))
-        };
-        // SAFETY: the caller's promise.
-        let (hash, key) = unsafe { Row::with_flat(table, &message.key, identify) };
-        self.hashes.remove(&hash);
-        if message.kind == Kind::Withhold {
-            self.withheld.insert(key);
-        } else {
-            self.withheld.remove(&key);
-        }
-        Changes {
-            table: table.oid(),
+        let mut changes = Changes {
+            table: message.table.into(),
             kinds: message.kind.changes(),
-            tuple: message.row.unwrap_or(message.key),
-        }
+            tuple: message.key,
+        };
+        changes.with_row(|row| {
+            self.hashes
+                .remove(&resent_row::hash_key(&self.columns, |_| row));
+            let key = key_text(&self.columns, |_| row);
+            if message.kind == Kind::Withhold {
+                self.withheld.insert(key);
+            } else {
+                self.withheld.remove(&key);
+            }
+        });
+        changes.tuple = message.row.unwrap_or(changes.tuple);
+        changes
     }
 
     /// Takes an insert or an update. If that gives a doubtful row another key, it also returns that key, which must be sent again too.

@@ -109,8 +109,7 @@ impl Filter {
             let table = OpenRelation::cached(message.table.into())?;
             let keys = self.doubtful.entry(message.table).or_default();
             let mut changes = keys.take_deletes(&table);
-            // SAFETY: the message was written under the table's definition in this transaction.
-            changes.push(unsafe { keys.note_message(&table, message) });
+            changes.push(keys.note_message(message));
             Some(changes)
         });
         Some(changes.unwrap_or_default())
