@@ -185,7 +185,7 @@ fn check_reached(goal: Goal, report: &StatusReport) -> Result<(), String> {
 fn own_position(report: &StatusReport) -> Option<Lsn> {
     let me = report.answered_by.node;
     let own = report.members.iter().find(|member| member.node == me)?;
-    Some(own.wal).filter(|_| report.node.state == NodeState::Ready)
+    (report.node.state == NodeState::Ready).then_some(own.wal)
 }
 
 /// Has each other member applied what this one had written by then? The first report says how much that is.

@@ -15,7 +15,7 @@ use std::io::{self, IsTerminal};
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 /// The agents restart one after the other for some settings.
 const APPLIED_MAX: Duration = Duration::from_secs(90);
@@ -132,10 +132,11 @@ pub(super) async fn await_version(global: &Global, version: u64) -> Vec<MemberCo
         |it: &MemberConfig| it.is_up && !has_version(it, version) || pending_writes(it).is_some();
     let mut members = Vec::new();
     let applied = async {
-        let began = Instant::now();
+        let mut pause = POLL;
         while members.is_empty() || members.iter().any(is_awaited) {
             // Each question makes all servers read their settings.
-            sleep((began.elapsed() / 10).clamp(POLL, POLL_MAX)).await;
+            sleep(pause).await;
+            pause = POLL_MAX.min(pause + pause / 10);
             // This node's agent may be restarting.
             members = fetch_states(global).await.unwrap_or_default();
         }
