@@ -125,7 +125,7 @@ fn a_backlog_with_collisions_breaks_no_constraint_of_the_subscriber() -> Result<
 
 /// Runs these on both sides of a partition. The subscription gets those of the first node, and then stays paused.
 fn diverge(it: &Subscribed, on_other: &str, on_first: &str) -> Result<()> {
-    let (cluster, all @ [a, b, _]) = (it.cluster, it.members);
+    let (cluster, [a, b, _]) = (it.cluster, it.members);
     a.order(&["wait", "--for=converged"])?;
     cluster.net.isolate(b.name())?;
     b.application_sql(on_other)?;
@@ -133,8 +133,9 @@ fn diverge(it: &Subscribed, on_other: &str, on_first: &str) -> Result<()> {
     it.catch_up(a, "diverged")?;
     it.pause()?;
     cluster.net.heal()?;
-    a.order(&["wait", "--for=converged"])?;
-    await_checked(cluster, &all)
+    let waited = a.ask_within(200, &["wait", "--for=repaired", "--timeout=3m"])?;
+    ensure!(waited.status.success(), "{waited:?}");
+    Ok(())
 }
 
 #[test]
