@@ -18,7 +18,7 @@ use serde::de::DeserializeOwned;
 const COVERAGE: &str = "coverage.json";
 const HEARTBEAT: &str = "heartbeat.json";
 
-fn former_path(stanza: &Stanza) -> String {
+fn unencrypted_path(stanza: &Stanza) -> String {
     format!("coverage/{stanza}.json")
 }
 
@@ -44,7 +44,7 @@ impl PgBackRest {
         self.put(stanza, COVERAGE, coverage).await
     }
 
-    /// Shows new machines that the mesh is running. They read all stanzas, so any one that takes the file is enough.
+    /// Shows new machines that the mesh is running. They read all stanzas, so it is enough to store the file in one.
     pub async fn store_heartbeat(&self, now: Wall) -> Result<(), BackupError> {
         let names = parse_directories(&self.list("archive").await?)?;
         let mut outcome = Ok(());
@@ -59,23 +59,28 @@ impl PgBackRest {
 
     /// The last heartbeats, each by its writer's clock.
     pub async fn heartbeats(&self, contents: &[StanzaContents]) -> Vec<Wall> {
-        let mut found = Vec::from_iter(self.get_former::<Wall>("coverage/heartbeat.json").await);
+        let mut found = Vec::from_iter(
+            self.get_unencrypted::<Wall>("coverage/heartbeat.json")
+                .await,
+        );
         for it in contents {
             found.extend(self.get::<Wall>(&it.stanza, HEARTBEAT).await);
         }
         found
     }
 
-    /// Releases up to 0.2.0 stored none. During an upgrade, either place may have the newer file.
+    /// Reads a stanza's coverage, which releases up to 0.2.0 didn't store. During an upgrade, either location may have the newer file.
     pub(super) async fn coverage(&self, stanza: &Stanza) -> Option<Coverage> {
-        let former = self.get_former::<Coverage>(&former_path(stanza)).await;
+        let former = self
+            .get_unencrypted::<Coverage>(&unencrypted_path(stanza))
+            .await;
         let both = former.into_iter().chain(self.get(stanza, COVERAGE).await);
         both.max_by_key(|it| (it.until, it.moved_to.is_some()))
     }
 
     /// Nothing reads the file of a removed stanza, so a failure only leaves some bytes.
     pub(super) async fn remove_former_coverage(&self, stanza: &Stanza) {
-        let arguments = ["repo-rm", &former_path(stanza)];
+        let arguments = ["repo-rm", &unencrypted_path(stanza)];
         let removal = self.run(&arguments, &[], REQUEST_TIME_MAX, Priority::Usual);
         if let Err(error) = removal.await {
             debug!("the coverage of {stanza} can't be removed: {error}");
@@ -105,7 +110,7 @@ impl PgBackRest {
             .await
     }
 
-    async fn get_former<T: DeserializeOwned>(&self, path: &str) -> Option<T> {
+    async fn get_unencrypted<T: DeserializeOwned>(&self, path: &str) -> Option<T> {
         self.read_json(path, &["--raw".to_owned()]).await
     }
 

@@ -265,11 +265,11 @@ impl PgBackRest {
     }
 
     /// Removes from a stanza what the retention doesn't keep. Its last full backup always stays.
-    /// `full` takes the place of `backup.keep_full`.
+    /// `full` overrides `backup.keep_full`.
     pub async fn expire(&self, stanza: &Stanza, full: Option<usize>) -> Result<(), BackupError> {
         let mut options = vec![stanza_option(stanza)];
         options.extend(full.map(|count| format!("--repo1-retention-full={count}")));
-        options.extend(self.version().await?.damage_option());
+        options.extend(self.version().await?.tolerate_damage_option());
         self.run(&["expire"], &options, BACKUP_MAX, Priority::Low)
             .await
             .map(drop)
@@ -321,7 +321,7 @@ impl PgBackRest {
             "--log-level-stderr=detail".to_owned(),
         ];
         // A backup with damaged pages is chosen only if there is no other.
-        options.extend(self.version().await?.damage_option());
+        options.extend(self.version().await?.tolerate_damage_option());
         options.extend(further.iter().cloned());
         let config = self.config_file();
         let invocation = Invocation {
@@ -333,7 +333,7 @@ impl PgBackRest {
             .map(drop)
     }
 
-    /// A command line for the server's shell, up to the command.
+    /// The start of a command line for the server's shell: everything before pgBackRest's command.
     ///
     /// The agent recognises its stored `archive_command` by the exact text, so the quoting must not change.
     fn command_prefix(&self, stanza: &Stanza) -> String {

@@ -51,7 +51,7 @@ pub struct Invocation<'a> {
     pub options: &'a [String],
     /// The program's processor and I/O priority.
     pub priority: Priority,
-    /// The standard input, which it keeps open.
+    /// A file that becomes the program's standard input, so that the program keeps it open.
     pub held: Option<File>,
 }
 
@@ -210,7 +210,7 @@ async fn read_output(
     Ok((answer, logged, status))
 }
 
-/// Until they have read their configuration, newer versions log to the standard output. Returns what follows those lines.
+/// Until they have read their configuration, newer versions of pgBackRest log to the standard output. Returns what follows those lines.
 fn take_log_lines<'a>(mut stdout: &'a str, logged: &mut LoggedError) -> &'a str {
     while let Some(marked) = stdout.strip_prefix("P00 ") {
         let (line, rest) = marked.split_once('\n').unwrap_or((marked, ""));

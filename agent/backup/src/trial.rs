@@ -6,7 +6,7 @@ use pgaa_base::config::Repository;
 use std::time::Duration;
 use uuid::Uuid;
 
-/// Each request has this long, so a silent repository fails soon and a slow one passes.
+/// The timeout applies to each request, so a silent repository fails soon and a slow one passes.
 const SILENCE_MAX: Duration = Duration::from_secs(22);
 
 async fn await_step<T>(request: impl Future<Output = T>) -> anyhow::Result<T> {

@@ -24,8 +24,8 @@ const SFTP: PgBackRestVersion = PgBackRestVersion::new(2, 46, 0);
 /// The first that checks the key of an SFTP server against known hosts.
 const KNOWN_HOSTS: PgBackRestVersion = PgBackRestVersion::new(2, 48, 0);
 
-/// The first that refuses to restore or expire backups with damaged pages.
-const PAGE_ERRORS: PgBackRestVersion = PgBackRestVersion::new(2, 60, 0);
+/// The first version that refuses to restore or expire backups with damaged pages.
+const FIRST_WITH_PAGE_ERRORS: PgBackRestVersion = PgBackRestVersion::new(2, 60, 0);
 
 /// Why a version won't do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
@@ -66,8 +66,8 @@ impl PgBackRestVersion {
     }
 
     /// The option with which `restore` and `expire` only warn of damaged pages, if they don't by default.
-    pub(super) fn damage_option(self) -> Option<String> {
-        (self >= PAGE_ERRORS).then(|| "--no-checksum-page-error".to_owned())
+    pub(super) fn tolerate_damage_option(self) -> Option<String> {
+        (self >= FIRST_WITH_PAGE_ERRORS).then(|| "--no-checksum-page-error".to_owned())
     }
 
     /// Will it do for this repository?

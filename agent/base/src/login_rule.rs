@@ -28,7 +28,7 @@ pub struct LoginChannel {
 
 impl LoginChannel {
     /// An application's connection with TLS.
-    pub const USUAL: LoginChannel = LoginChannel {
+    pub const APPLICATION_TLS: LoginChannel = LoginChannel {
         has_tls: true,
         is_replication: false,
     };
@@ -43,7 +43,7 @@ pub enum LoginMethod {
     Trust,
     /// The role's own password suffices.
     Password,
-    /// One that only the server can check, such as `cert` or `ldap`, with its options.
+    /// A method that only the server can check, such as `cert` or `ldap`, with its options.
     Other(String),
 }
 

@@ -31,7 +31,7 @@ static CONTENTS: LazyLock<Vec<Vec<u8>>> = LazyLock::new(|| {
     of_machine.into_iter().chain(of_pod).collect()
 });
 
-/// A container is also known by the address that it is given, which a rescheduled pod keeps.
+/// A container's digest also includes its advertised address, which a rescheduled pod keeps.
 fn digest(settings: &Settings) -> String {
     let is_container = settings.paths.is_container();
     let address = settings.network.advertise.filter(|_| is_container);

@@ -271,7 +271,11 @@ async fn spawn_tasks(
         "config",
         config::run(Arc::clone(&node.for_config), hangup),
     );
-    let reconciler = Reconciler::new(Arc::clone(node), systemd.clone());
+    let reconciler = Reconciler::new(
+        Arc::clone(node),
+        systemd.clone(),
+        Arc::clone(&process.migrated),
+    );
     spawn_endless(&mut tasks, "loop", reconciler.run());
     spawn_workers(&mut tasks, node);
     spawn_member_tasks(&mut tasks, node);

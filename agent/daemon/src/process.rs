@@ -4,6 +4,7 @@
 //! a runtime of their own.
 
 use super::config::answer_balancers;
+use super::reconcile::upgrade::MigratedDatabase;
 use super::state::context::DaemonContext;
 use super::state::homes::{FIRST_OBSERVATION_MAX, HAND_OVER_MAX, HomesState};
 use anyhow::Context;
@@ -32,6 +33,7 @@ pub struct Process {
     pub hangup: Arc<Notify>,
     /// The homes that no lease enforces. The answers to load balancers come from here.
     pub homes: OnceLock<Arc<HomesState>>,
+    pub migrated: Arc<Mutex<Option<MigratedDatabase>>>,
     probes: Mutex<Option<Probes>>,
 }
 
@@ -58,6 +60,7 @@ impl Process {
         let process = Process {
             runtime: runtime.handle().clone(),
             stop,
+            migrated: Arc::default(),
             hangup: Arc::default(),
             homes: OnceLock::new(),
             probes: Mutex::default(),

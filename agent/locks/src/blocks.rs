@@ -1,13 +1,14 @@
 //! Divides the values of a sequence among the nodes: see `docs/design/sequences.md`.
 //!
-//! Values are numbered by their [`Index`]. Stripes of them belong to 128 lanes in turn, and one node holds each lane. A holder
-//! cedes each value of its lanes at most once. That alone keeps values unique, whatever is lost, late or partitioned.
+//! Values are numbered by their [`Index`], and grouped into stripes. The stripes are assigned round-robin to 128 lanes,
+//! and one node holds each lane. A holder cedes each value of its lanes at most once. That alone keeps values unique,
+//! despite lost or late messages and partitions.
 
 use crate::{Millis, Node};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The same on all nodes. It changes with the numbering of the values.
+/// Identifies a sequence on all nodes. A sequence gets a new ID when the numbering of its values changes.
 pub type SequenceId = i64;
 
 /// Counts the values of a sequence from 0, and continues through the rounds of a cycle.
@@ -18,13 +19,13 @@ pub type Lanes = u128;
 
 const SIZE_MIN: i64 = 32;
 
-/// The size of the next block doubles if the last one has lasted for less than the first time, and halves beyond the second.
+/// The block size doubles if the last block was used up in less than the first duration, and halves if it outlasted the second.
 const LIFETIME_MS: [Millis; 2] = [1_000, 10_000];
 
 /// A node abandons an old block when a peer takes values this far ahead. So keys roughly rise.
 const LAG_MAX: i64 = 1_000;
 
-/// A block of so many stripes has one of each node, in a mesh of the largest documented size.
+/// A block of this many stripes includes a stripe of every node, even in a mesh of the largest documented size.
 const STRIPES_APART: i64 = 16;
 
 /// The values of some lanes between two indexes.
@@ -34,7 +35,7 @@ pub struct Block {
     pub first: Index,
     /// The highest one.
     pub last: Index,
-    /// All of them, unless a peer was absent.
+    /// The lanes whose values belong to the block: normally all, but fewer if a peer was absent or had already ceded its own.
     pub lanes: Lanes,
 }
 
@@ -56,7 +57,7 @@ impl Block {
 /// What a node stores of one sequence.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Account {
-    /// It has ceded its lanes up to here, to itself or to others.
+    /// The node has ceded its lanes up to this index, to itself or to others.
     pub ceded: Index,
     /// Its last two blocks.
     pub blocks: Vec<Block>,
@@ -76,7 +77,7 @@ impl Default for Account {
 pub struct Need {
     /// Their sequence.
     pub sequence: SequenceId,
-    /// The lowest one that it can use. In a cycle it is counted within the round.
+    /// The lowest index that the session can use. For a cycling sequence it is relative to the start of a round.
     pub index: Index,
     /// The length of a stripe.
     pub stripe: i64,
@@ -95,18 +96,18 @@ pub enum BlockMessage {
         sequence: SequenceId,
         /// Where the sender's block would begin.
         first: Index,
-        /// Where it ends. No two requests of a node have the same.
+        /// Where that block would end. It identifies the request, because a node never asks for the same end twice.
         last: Index,
     },
-    /// The answer to it.
+    /// The answer to `Take`.
     Ceded {
         /// The sequence.
         sequence: SequenceId,
-        /// The request.
+        /// The `last` of the request.
         last: Index,
         /// How far the sender had ceded its lanes before.
         before: Index,
-        /// Its lanes.
+        /// Who holds the lanes, as the sender knows it.
         holding: Holding,
     },
 }
@@ -114,9 +115,9 @@ pub enum BlockMessage {
 /// Who holds the lanes, as one node knows it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Holding {
-    /// Those of this node.
+    /// This node's lanes.
     pub own: Lanes,
-    /// The holders of the others. An answer leaves out its receiver.
+    /// The nodes that hold the other lanes. In a `Ceded` message the receiver is omitted.
     pub others: BTreeSet<Node>,
 }
 
@@ -134,12 +135,12 @@ pub trait Ledger {
     /// Stores an account.
     fn save(&mut self, sequence: SequenceId, account: &Account);
 
-    /// Sends a message. It MUST leave only when all that is saved is durable.
+    /// Sends a message. It MUST NOT leave the node until all saved accounts are durable.
     fn send(&mut self, to: Node, message: BlockMessage);
 }
 
 /// A request for a block that awaits its answers.
-struct Taking {
+struct BlockRequest {
     first: Index,
     last: Index,
     /// Does it follow a request that got nothing?
@@ -156,7 +157,7 @@ struct Pace {
     taken_at: Millis,
     /// The last index that a session has asked for.
     reached: Index,
-    /// Has its last request got nothing?
+    /// Did this node's last request yield no block?
     has_missed: bool,
 }
 
@@ -165,8 +166,8 @@ pub struct Blocks<W> {
     inbox: Vec<(Node, BlockMessage)>,
     waiting: Vec<(W, Need)>,
     /// Has a session begun to wait since the last [`Blocks::advance`]?
-    is_asked: bool,
-    takings: BTreeMap<SequenceId, Taking>,
+    has_new_waiter: bool,
+    requests: BTreeMap<SequenceId, BlockRequest>,
     paces: BTreeMap<SequenceId, Pace>,
 }
 
@@ -175,70 +176,72 @@ impl<W> Default for Blocks<W> {
         Blocks {
             inbox: Vec::new(),
             waiting: Vec::new(),
-            is_asked: false,
-            takings: BTreeMap::new(),
+            has_new_waiter: false,
+            requests: BTreeMap::new(),
             paces: BTreeMap::new(),
         }
     }
 }
 
 impl<W> Blocks<W> {
-    /// Takes a message of a peer.
+    /// Queues a peer's message for [`Blocks::advance`].
     pub fn receive(&mut self, from: Node, message: BlockMessage) {
         self.inbox.push((from, message));
     }
 
-    /// Takes the request of a session.
+    /// Queues a session's request for [`Blocks::advance`].
     pub fn ask(&mut self, session: W, need: Need) {
         self.waiting.push((session, need));
-        self.is_asked = true;
+        self.has_new_waiter = true;
     }
 
     /// A new connection to a peer has begun. The last one may have lost a message.
     pub fn connected(&mut self, peer: Node) {
-        for taking in self.takings.values_mut() {
-            taking.asked.remove(&peer);
+        for pending in self.requests.values_mut() {
+            pending.asked.remove(&peer);
         }
     }
 
     /// Has [`Blocks::advance`] anything to do, if the peers are these?
     #[must_use]
     pub fn has_work(&self, peers: &BTreeMap<Node, bool>) -> bool {
-        let is_due = |taking: &Taking| {
-            let awaited = taking.awaited(peers);
-            awaited.is_empty() || awaited.iter().any(|it| !taking.asked.contains(it))
+        let is_due = |pending: &BlockRequest| {
+            let awaited = pending.awaited(peers);
+            awaited.is_empty() || awaited.iter().any(|it| !pending.asked.contains(it))
         };
-        self.is_asked || !self.inbox.is_empty() || self.takings.values().any(is_due)
+        self.has_new_waiter || !self.inbox.is_empty() || self.requests.values().any(is_due)
     }
 
-    /// Does all that has become possible. Returns the sessions that may continue, each with values that begin with a usable one.
-    /// It is `None` if no node that answers has any.
+    /// Processes the queued messages and requests. Returns the sessions that may continue, each with a block that begins with a usable
+    /// value, or with `None` if no reachable node can cede any values.
     pub fn advance(
         &mut self,
         ledger: &mut impl Ledger,
         now: Millis,
     ) -> Vec<(W, SequenceId, Option<Block>)> {
         for (from, message) in std::mem::take(&mut self.inbox) {
-            self.take_message(ledger, from, message, now);
+            self.handle_message(ledger, from, message, now);
         }
         let mut served = Vec::new();
-        self.is_asked = false;
+        self.has_new_waiter = false;
         loop {
-            let barren = self.finish_takings(ledger, now);
-            let open = self.takings.len();
+            let unavailable = self.finish_requests(ledger, now);
+            let open = self.requests.len();
             for (session, need) in std::mem::take(&mut self.waiting) {
-                match self.serve(ledger, &need, now, barren.contains(&need.sequence)) {
-                    None if !barren.contains(&need.sequence) => self.waiting.push((session, need)),
+                match self.serve(ledger, &need, now, unavailable.contains(&need.sequence)) {
+                    None if !unavailable.contains(&need.sequence) => {
+                        self.waiting.push((session, need))
+                    }
                     values => served.push((session, need.sequence, values)),
                 }
             }
-            if self.takings.len() == open {
+            if self.requests.len() == open {
                 return served;
             }
         }
     }
 
-    fn take_message(
+    fn handle_message(
         &mut self,
         ledger: &mut impl Ledger,
         from: Node,
@@ -278,8 +281,12 @@ impl<W> Blocks<W> {
                 before,
                 holding,
             } => {
-                if let Some(taking) = self.takings.get_mut(&sequence).filter(|it| it.last == last) {
-                    taking
+                if let Some(pending) = self
+                    .requests
+                    .get_mut(&sequence)
+                    .filter(|it| it.last == last)
+                {
+                    pending
                         .answers
                         .entry(Some(from))
                         .or_insert((before, holding));
@@ -288,13 +295,13 @@ impl<W> Blocks<W> {
         }
     }
 
-    /// The values stop in the middle of the newest block. The session then asks again, which takes the next block ahead of time.
+    /// Returns values only up to the middle of the newest block. The session then asks again, which prefetches the next block.
     fn serve(
         &mut self,
         ledger: &mut impl Ledger,
         need: &Need,
         now: Millis,
-        is_barren: bool,
+        is_unavailable: bool,
     ) -> Option<Block> {
         let account = ledger.load(need.sequence);
         let index = if need.period > 0 && account.ceded >= 0 {
@@ -314,14 +321,14 @@ impl<W> Blocks<W> {
             Some((values, refill_at)) if values.first <= refill_at => {
                 values.last = values.last.min(refill_at);
             }
-            _ if is_barren => {}
-            _ => self.begin_taking(ledger, need, index, now),
+            _ if is_unavailable => {}
+            _ => self.begin_request(ledger, need, index, now),
         }
         values
     }
 
-    fn begin_taking(&mut self, ledger: &mut impl Ledger, need: &Need, index: Index, now: Millis) {
-        if self.takings.contains_key(&need.sequence) {
+    fn begin_request(&mut self, ledger: &mut impl Ledger, need: &Need, index: Index, now: Millis) {
+        if self.requests.contains_key(&need.sequence) {
             return;
         }
         let pace = self.paces.entry(need.sequence).or_default();
@@ -340,23 +347,23 @@ impl<W> Blocks<W> {
         let before = account.ceded;
         account.ceded = before.max(index - 1).saturating_add(length);
         ledger.save(need.sequence, &account);
-        let taking = Taking {
+        let pending = BlockRequest {
             first: before.saturating_add(1),
             last: account.ceded,
             is_retry: pace.has_missed,
             asked: BTreeSet::new(),
             answers: BTreeMap::from([(None, (before, ledger.holding()))]),
         };
-        self.takings.insert(need.sequence, taking);
+        self.requests.insert(need.sequence, pending);
     }
 
-    /// Returns the sequences of which nothing can be taken.
-    fn finish_takings(&mut self, ledger: &mut impl Ledger, now: Millis) -> BTreeSet<SequenceId> {
-        let (peers, mut barren) = (ledger.peers(), BTreeSet::new());
-        self.takings.retain(|&sequence, taking| {
-            let (first, last) = (taking.first, taking.last);
-            let awaited = taking.awaited(&peers);
-            for &peer in awaited.iter().filter(|it| taking.asked.insert(**it)) {
+    /// Sends the outstanding `Take`s, and completes the answered requests. Returns the sequences for which no block is available.
+    fn finish_requests(&mut self, ledger: &mut impl Ledger, now: Millis) -> BTreeSet<SequenceId> {
+        let (peers, mut unavailable) = (ledger.peers(), BTreeSet::new());
+        self.requests.retain(|&sequence, pending| {
+            let (first, last) = (pending.first, pending.last);
+            let awaited = pending.awaited(&peers);
+            for &peer in awaited.iter().filter(|it| pending.asked.insert(**it)) {
                 let request = BlockMessage::Take {
                     sequence,
                     first,
@@ -368,27 +375,27 @@ impl<W> Blocks<W> {
                 return true;
             }
             let mut account = ledger.load(sequence);
-            account.ceded = account.ceded.max(taking.highest());
+            account.ceded = account.ceded.max(pending.highest());
             let (block, pace) = (
-                taking.result(&peers),
+                pending.result(&peers),
                 self.paces.entry(sequence).or_default(),
             );
             pace.has_missed = block.is_none();
             if let Some(block) = block {
                 account.add(block);
                 pace.taken_at = now;
-            } else if last == Index::MAX || taking.lacks_lanes(&peers) {
-                barren.insert(sequence);
+            } else if last == Index::MAX || pending.lacks_lanes(&peers) {
+                unavailable.insert(sequence);
             }
             ledger.save(sequence, &account);
             false
         });
-        barren
+        unavailable
     }
 }
 
 impl Account {
-    /// Adjacent blocks become one. So the only user of a sequence owns all its values, and can restart it.
+    /// Merges adjacent blocks. So a node that is the only user of a sequence owns all its values, and can restart it.
     fn add(&mut self, block: Block) {
         match self.blocks.last_mut() {
             Some(last) if (last.last, last.lanes) == (block.first - 1, block.lanes) => {
@@ -400,7 +407,7 @@ impl Account {
     }
 }
 
-impl Taking {
+impl BlockRequest {
     fn awaited(&self, peers: &BTreeMap<Node, bool>) -> Vec<Node> {
         let answering = peers.iter().filter(|it| *it.1).map(|it| *it.0);
         answering
@@ -423,8 +430,8 @@ impl Taking {
         !self.is_unanimous(peers) && self.answers.values().all(|it| it.1.own == 0)
     }
 
-    /// Two nodes that ask for the same values each get their own lanes of them. A node that lags asks again, further ahead.
-    /// If busy peers have passed it again, it takes the lanes that it can get.
+    /// Two nodes that ask for the same values each get the part in their own lanes. If a peer has already ceded beyond the request, the
+    /// result is `None`, and this node retries further ahead. If the retry is overtaken too, it settles for the lanes that are left.
     fn result(&self, peers: &BTreeMap<Node, bool>) -> Option<Block> {
         let (highest, last) = (self.highest(), self.last);
         let first = if highest < last {

@@ -8,8 +8,8 @@ use crate::requests::Pending;
 use crate::{Locks, Millis, Process, Reply, RequestState, STREAMS, Server, Session, Wait};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A wait may have ended by the time that its node reports it, and again by the time that the report is read. A cycle that
-/// outlasts both is real.
+/// A wait may have ended by the time that its node reports it, or by the time that the report is read. A cycle that
+/// outlasts both delays is real.
 const CONFIRMATION_MS: Millis = 2 * CURRENT_MS;
 
 /// Does a path lead from `start` back to it, through none of the `excluded`?
@@ -38,11 +38,11 @@ impl<S: Server> Locks<S> {
             node: self.me,
             session,
         };
+        let mut pairs = self.server.local_waits();
         let awaits_streams = |(session, it): (&Session, &Pending)| match it.state {
             RequestState::Closed | RequestState::Applying => Some((*session, STREAMS)),
-            RequestState::Asking(_) => None,
+            RequestState::Asking(peer) => self.is_draining(peer).then_some((*session, STREAMS)),
         };
-        let mut pairs = self.server.local_waits();
         pairs.extend(self.requests.pending.iter().filter_map(awaits_streams));
         let waits = pairs.into_iter().map(|(waiter, blocker)| Wait {
             waiter: local(waiter),
@@ -88,7 +88,7 @@ impl<S: Server> Locks<S> {
             .collect()
     }
 
-    /// The same of all nodes.
+    /// [`Locks::waiting_sessions`] of all nodes, as pairs of the transaction's start and the process.
     pub(crate) fn waiting_processes(&mut self) -> Vec<(i64, Process)> {
         let own = self.waiting_sessions();
         let peers = self
@@ -110,7 +110,7 @@ impl<S: Server> Locks<S> {
         .collect()
     }
 
-    /// The waits for a heartbeat. Reading them takes the server's lock table, so it has none while no request waits.
+    /// The waits to report in a heartbeat. Reading them locks the server's lock table, so they are omitted while no request waits.
     pub(crate) fn reported_waits(&mut self) -> Vec<Wait> {
         if self.waiting_processes().is_empty() {
             Vec::new()

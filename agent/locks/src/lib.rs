@@ -3,6 +3,7 @@
 //! The server module runs one [`Locks`] on each node, and the simulation runs the same code in virtual time. So this crate
 //! must not know PostgreSQL, sockets or the clock: it reaches them through [`Server`].
 
+mod backlog;
 mod blocks;
 mod deadlock;
 mod links;
@@ -13,6 +14,7 @@ mod reservations;
 mod server;
 mod terms;
 
+pub use backlog::STALL_MAX_MS;
 pub use blocks::{
     Account, Block, BlockMessage, Blocks, Holding, Index, Lanes, Ledger, Need, SequenceId,
 };
@@ -24,7 +26,7 @@ pub use terms::*;
 
 use std::collections::{BTreeMap, VecDeque};
 
-/// How often waits are checked. Nothing announces the end of a local transaction, or the progress of a stream.
+/// How often waits are polled. No event signals the end of a local transaction, or the progress of a stream.
 const POLL_MS: Millis = 1;
 
 /// One node's part of the protocol.
@@ -53,7 +55,7 @@ pub struct Locks<S> {
 impl<S: Server> Locks<S> {
     /// A node that has just started. It admits no writer until it has caught up with each of these peers, or found it absent.
     pub fn new(server: S, me: Node, peers: &[Node], now: Millis) -> Locks<S> {
-        let link = |peer: &Node| (*peer, links::Link::returning(now));
+        let link = |peer: &Node| (*peer, links::Link::catching_up(now));
         Locks {
             server,
             me,
@@ -70,13 +72,13 @@ impl<S: Server> Locks<S> {
         }
     }
 
-    /// Takes a message of a peer. The messages of one connection MUST arrive in order, and before those of the next.
+    /// Handles a peer's message. The messages of one connection MUST arrive in order, and before those of the next connection.
     pub fn receive(&mut self, from: Node, message: Message) {
         if from != self.me && !self.note_heard(from) {
             return;
         }
         match message {
-            Message::Heartbeat(heartbeat) => self.take_heartbeat(from, heartbeat),
+            Message::Heartbeat(heartbeat) => self.handle_heartbeat(from, heartbeat),
             Message::Sync {
                 position,
                 is_skipping,
@@ -84,7 +86,7 @@ impl<S: Server> Locks<S> {
             } => {
                 self.release_all_grants(from, position);
                 self.replace_reservations(from, position, reservations);
-                self.take_sync(from, position, is_skipping);
+                self.handle_sync(from, position, is_skipping);
                 self.restart_requests();
             }
             Message::Ask(ask) => self.enqueue(from, ask),
@@ -92,20 +94,20 @@ impl<S: Server> Locks<S> {
                 id,
                 positions,
                 also,
-            } => self.take_grant(id, &positions, &also),
-            Message::Busy { id } => self.take_refusal(id),
+            } => self.handle_grant(id, &positions, &also),
+            Message::Busy { id } => self.handle_busy(id),
             Message::Release { id, position } => self.release_grant(from, id, position),
-            Message::Reserve { id, scope } => self.take_reservation(from, id, scope),
-            Message::Reserved { id, positions } => self.take_consent(from, id, &positions),
-            Message::Withdraw { id, position } => self.take_withdrawal(from, id, position),
+            Message::Reserve { id, scope } => self.handle_reservation(from, id, scope),
+            Message::Reserved { id, positions } => self.handle_consent(from, id, &positions),
+            Message::Withdraw { id, position } => self.handle_withdrawal(from, id, position),
             Message::Blocks(_) => {}
         }
     }
 
-    /// Does all that has become possible. Returns the time after which it MUST be called again.
+    /// Advances all links, queues, requests and reservations. Returns the delay after which it MUST be called again.
     pub fn advance(&mut self) -> Millis {
         self.advance_links();
-        self.note_floors();
+        self.note_first_syncs();
         loop {
             while let Some(message) = self.loopback.pop_front() {
                 self.receive(self.me, message);
@@ -122,7 +124,7 @@ impl<S: Server> Locks<S> {
             self.send_heartbeats();
         }
         let until_heartbeat = self.heartbeat_at.saturating_sub(self.now);
-        // The longer the youngest wait has lasted, the less a delay adds to it.
+        // Polling backs off with the age of the youngest wait, so that it adds only a small fraction to that wait.
         let youngest = [
             self.queues.changed_at(),
             self.requests.changed_at(),

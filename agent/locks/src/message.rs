@@ -8,18 +8,18 @@ use serde::{Deserialize, Serialize};
 pub enum Message {
     /// The sender is alive.
     Heartbeat(Heartbeat),
-    /// Replaces all that the sender has asked for before. It begins each connection, and follows the end of an absence.
+    /// Replaces all earlier requests and reservations of the sender. It begins each connection, and follows the end of an absence.
     Sync {
-        /// Behind all commits of the sender.
+        /// A position at or after all commits of the sender.
         position: Position,
         /// Does the sender still count the receiver as absent?
         is_skipping: bool,
-        /// They cover all rows that the sender's open transactions hold.
+        /// Reservations that cover all rows that the sender's open transactions hold.
         reservations: Vec<(Id, Rows)>,
     },
     /// Asks for a row's lock.
     Ask(Ask),
-    /// The answer to it.
+    /// Grants an `Ask`.
     Granted {
         /// The request.
         id: Id,
@@ -47,11 +47,11 @@ pub enum Message {
         /// Its rows.
         scope: Rows,
     },
-    /// The transactions that didn't know of the reservation have ended.
+    /// Consents to a `Reserve`: the sender's transactions that didn't know of the reservation have ended.
     Reserved {
         /// The reservation.
         id: Id,
-        /// Their commits.
+        /// The commits of the rows' earlier holders.
         positions: Positions,
     },
     /// Ends a reservation.
@@ -61,7 +61,7 @@ pub enum Message {
         /// It lasts until this commit of the sender is visible.
         position: Position,
     },
-    /// It only shares the connection. The caller gives it to [`Blocks`](crate::Blocks).
+    /// No part of the lock protocol: it only shares the connection. The caller passes it to [`Blocks`](crate::Blocks).
     Blocks(crate::BlockMessage),
 }
 
@@ -78,7 +78,7 @@ pub struct Ask {
 /// What a node tells each peer several times a second.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Heartbeat {
-    /// Behind all commits of the sender.
+    /// A position at or after all commits of the sender.
     pub(crate) position: Position,
     /// Has the sender applied a recent position of the receiver?
     pub(crate) is_near: bool,

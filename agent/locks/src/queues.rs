@@ -1,6 +1,6 @@
 //! The granter's side: a queue of requests for each row.
 //!
-//! Only requests of different nodes conflict here. Those of one node meet in its own server.
+//! Only requests of different nodes conflict here. Two requests of one node are ordered by the locks in that node's own server.
 
 use crate::message::Ask;
 use crate::{
@@ -11,10 +11,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Clone, PartialEq, Eq)]
 enum EntryState {
-    /// With the processes that blocked it at the last check.
+    /// Waiting, with the processes that blocked it at the last check.
     Queued(Vec<Process>),
     Granted,
-    /// Its transaction has ended. It lasts until that commit is visible.
+    /// The owner's transaction has ended. The entry stays until the commit at this position is visible.
     Released(Position),
 }
 
@@ -40,10 +40,10 @@ pub(crate) struct Queues {
     changed_at: Millis,
     /// For each table, the last commits of the peers that have held its rows.
     history: BTreeMap<Table, Positions>,
-    /// The same for any table, from each peer's last `Sync`.
-    floor: Positions,
-    /// The peers whose first floor isn't visible yet. Nothing tells which locks their commits before it have held.
-    unnoted: BTreeSet<Node>,
+    /// The position of each peer's last `Sync`. It is a lower bound for `history` in every table.
+    sync_positions: Positions,
+    /// The peers whose first `Sync` position isn't visible yet. It is unknown which locks their commits before that position held.
+    first_sync_pending: BTreeSet<Node>,
 }
 
 impl Queues {
@@ -95,8 +95,8 @@ impl Entry {
     }
 }
 
-/// The entries that the one at `index` waits for. As in PostgreSQL, it passes those that wait for its own session, and a
-/// shared lock of a row passes all that wait.
+/// The processes that block the entry at `index`. As in PostgreSQL, an entry jumps the queue if another waits for its own session, and a
+/// shared row lock overtakes all waiting entries.
 fn blocking_entries(queue: &[Entry], index: usize, me: Node) -> Vec<Process> {
     let entry = &queue[index];
     let is_holder = queue.iter().any(|other| {
@@ -171,10 +171,11 @@ impl<S: Server> Locks<S> {
         self.queues.changed_at = self.now;
     }
 
-    /// Ends all entries of a peer at this position. That also replaces earlier ones, which its crash may have taken back.
+    /// Releases all of a peer's entries at this position. It also overwrites earlier release positions, whose commits a
+    /// crash of the peer may have lost.
     pub(crate) fn release_all_grants(&mut self, peer: Node, position: Position) {
-        if self.queues.floor.insert(peer, position).is_none() {
-            self.queues.unnoted.insert(peer);
+        if self.queues.sync_positions.insert(peer, position).is_none() {
+            self.queues.first_sync_pending.insert(peer);
         }
         self.queues.rows.retain(|(node, _), _| *node != peer);
         for (row, queue) in &mut self.queues.by_row {
@@ -186,7 +187,7 @@ impl<S: Server> Locks<S> {
         self.queues.changed_at = self.now;
     }
 
-    /// The peer asks again on its next connection.
+    /// Drops a peer's waiting entries. The peer asks again on its next connection.
     pub(crate) fn drop_queued(&mut self, peer: Node) {
         let entries = self.queues.by_row.values().flatten();
         let queued =
@@ -199,12 +200,12 @@ impl<S: Server> Locks<S> {
     /// What the next holder of any row of this table must have applied.
     pub(crate) fn earlier_commits(&mut self, table: &Table) -> Positions {
         let mut positions = self.queues.history.get(table).cloned().unwrap_or_default();
-        merge_positions(&mut positions, &self.queues.floor);
+        merge_positions(&mut positions, &self.queues.sync_positions);
         positions.insert(self.me, self.server.last_commit(table));
         positions
     }
 
-    /// Notes that a peer has held locks of this table, as far as that commit is visible.
+    /// Records that a peer's commit held locks of this table. The position is capped at what is visible here.
     pub(crate) fn note_commit(&mut self, table: &Table, peer: Node, position: Position) {
         let position = position.min(self.server.visible(peer));
         let known = self
@@ -219,11 +220,11 @@ impl<S: Server> Locks<S> {
         }
     }
 
-    /// The same for any table, when a peer's first floor has become visible.
-    pub(crate) fn note_floors(&mut self) {
-        let (floor, server) = (&self.queues.floor, &mut self.server);
-        self.queues.unnoted.retain(|peer| {
-            let is_visible = floor
+    /// Once the position of a peer's first `Sync` is visible, reports it to the server as a commit that may have held any lock.
+    pub(crate) fn note_first_syncs(&mut self) {
+        let (sync_positions, server) = (&self.queues.sync_positions, &mut self.server);
+        self.queues.first_sync_pending.retain(|peer| {
+            let is_visible = sync_positions
                 .get(peer)
                 .is_none_or(|it| server.visible(*peer) >= *it);
             if is_visible {
@@ -233,18 +234,18 @@ impl<S: Server> Locks<S> {
         });
     }
 
-    /// The same for the positions that granters have named.
+    /// Calls [`Locks::note_commit`] for the positions that granters have reported.
     pub(crate) fn note_commits(&mut self, table: &Table, positions: &Positions) {
-        for peer in &self.queues.unnoted {
+        for peer in &self.queues.first_sync_pending {
             self.server.note_peer_commit(Some(table), *peer);
         }
         for (node, position) in positions {
             if *node != self.me
                 && self
                     .queues
-                    .floor
+                    .sync_positions
                     .get(node)
-                    .is_some_and(|floor| floor < position)
+                    .is_some_and(|synced| synced < position)
             {
                 self.note_commit(table, *node, *position);
             }
@@ -340,7 +341,7 @@ impl<S: Server> Locks<S> {
         };
         let (me, mut blockers) = (self.me, blocking_entries(queue, index, self.me));
         if owner.node != me {
-            // Not earlier: a local session with a grant may have yet to take its lock.
+            // Block only when no other entry is ahead: a local session with a grant may have yet to take its lock.
             if matches!(mode, Mode::Table(_)) && blockers.is_empty() && !is_blocking {
                 self.server.block(row, mode);
                 queue[index].is_blocking = true;

@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub struct Request {
     /// Rises with each request of the session.
     pub number: u64,
-    /// The rows, in an order that is the same on all nodes. Without any, it only waits until this node has caught up.
+    /// The rows, in an order that is the same on all nodes. A request without rows only waits until this node has caught up.
     pub rows: Vec<(Rows, Mode)>,
     /// The node that wrote their newest versions, or this one if its reservation covers them. `None` if it is unknown.
     pub author: Option<Node>,
@@ -33,7 +33,7 @@ pub struct Request {
 /// The answer to a [`Request`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reply {
-    /// The session MUST read the row's newest version again. Unless the grant covers that, it releases the grant and repeats.
+    /// The session MUST reread the row's newest version. If the grant doesn't cover that version, it releases the grant and retries.
     Granted(Granters),
     /// The row is locked, and the request doesn't wait.
     Busy,
@@ -46,7 +46,7 @@ pub enum Reply {
 pub enum Granters {
     /// All that aren't absent.
     All,
-    /// These.
+    /// Only these nodes.
     Only(BTreeSet<Node>),
 }
 
@@ -76,23 +76,24 @@ pub(crate) struct Pending {
     pub(crate) request: Request,
     pub(crate) state: RequestState,
     pub(crate) since: Millis,
-    /// That of its first `Ask`; the others follow. Each attempt has new ones.
+    /// The ID of the request's first `Ask`. The others have consecutive IDs, and each attempt gets new ones.
     id: Id,
     granters: BTreeSet<Node>,
-    is_of_all: bool,
-    /// The granters that others have named.
+    asks_all_nodes: bool,
+    /// Additional granters, which other granters have named in their answers.
     also: BTreeSet<Node>,
     /// Has it found a row locked?
     is_contended: bool,
     /// The granter of each `Ask` so far.
     asked: Vec<Node>,
-    /// The places of those without an answer.
+    /// The indexes in `asked` of the `Ask`s that have no answer yet.
     unanswered: BTreeSet<usize>,
     positions: Positions,
 }
 
 impl Pending {
-    /// Does it ask for everything at once? Two such requests can both fail, so each must be able to wait afterwards.
+    /// Are all `Ask`s sent at once, without waiting? Two such requests can both be refused, so it is done only if the
+    /// request may wait afterwards.
     fn is_parallel(&self) -> bool {
         let round_trips = self.request.rows.len() * (self.granters.len() - 1);
         self.request.waits && !self.is_contended && round_trips > 1
@@ -128,7 +129,7 @@ impl Requests {
 }
 
 impl<S: Server> Locks<S> {
-    /// Takes a session's request. A session has one pending request at most.
+    /// Registers a session's request. A session has at most one pending request.
     pub fn request(&mut self, session: Session, request: Request) {
         self.release(session, request.number, 0);
         if request.author != Some(self.me) {
@@ -140,7 +141,7 @@ impl<S: Server> Locks<S> {
             since: self.now,
             id: 0,
             granters: BTreeSet::new(),
-            is_of_all: false,
+            asks_all_nodes: false,
             also: BTreeSet::new(),
             is_contended: false,
             asked: Vec::new(),
@@ -151,8 +152,8 @@ impl<S: Server> Locks<S> {
         self.requests.changed_at = self.now;
     }
 
-    /// Cancels a session's pending request, and releases its grants from this number on. `position` is behind the commit, or 0
-    /// after a rollback.
+    /// Cancels a session's pending request, and releases the grants of its requests numbered `first` or higher. `position` is the end of the
+    /// commit, or 0 after a rollback.
     pub fn release(&mut self, session: Session, first: u64, position: Position) {
         self.deadlocked_since.remove(&session);
         if let Some(pending) = self.requests.pending.remove(&session) {
@@ -218,7 +219,7 @@ impl<S: Server> Locks<S> {
         }
     }
 
-    pub(crate) fn take_grant(&mut self, id: Id, positions: &Positions, also: &[Node]) {
+    pub(crate) fn handle_grant(&mut self, id: Id, positions: &Positions, also: &[Node]) {
         let also: BTreeSet<Node> = also
             .iter()
             .copied()
@@ -240,7 +241,7 @@ impl<S: Server> Locks<S> {
         }
     }
 
-    pub(crate) fn take_refusal(&mut self, id: Id) {
+    pub(crate) fn handle_busy(&mut self, id: Id) {
         let Some((session, _)) = self.requests.find(id) else {
             return;
         };
@@ -276,11 +277,11 @@ impl<S: Server> Locks<S> {
         };
         let Request { author, rows, .. } = &pending.request;
         let is_unknown = author.is_none_or(|author| author != self.me && !self.is_present(author));
-        pending.is_of_all |= is_unknown
+        pending.asks_all_nodes |= is_unknown
             || rows
                 .iter()
                 .any(|(row, _)| self.reservations.is_doubted(&row.table));
-        let mut others = if pending.is_of_all {
+        let mut others = if pending.asks_all_nodes {
             self.peers()
         } else {
             rows.iter()
@@ -350,15 +351,15 @@ impl<S: Server> Locks<S> {
         else {
             return;
         };
-        // The commit of an absent node that this one lacks may have given the row another author.
+        // If this node lacks a commit of an absent node, that commit may have given the row another author.
         let is_lacking = |(node, position): (&Node, &Position)| {
             *node != self.me && self.server.visible(*node) < *position
         };
-        if !pending.is_of_all && pending.positions.iter().any(is_lacking) {
+        if !pending.asks_all_nodes && pending.positions.iter().any(is_lacking) {
             self.requests
                 .pending
                 .entry(session)
-                .and_modify(|it| it.is_of_all = true);
+                .and_modify(|it| it.asks_all_nodes = true);
             self.restart_request(session);
         } else if let Some(pending) = self.requests.pending.remove(&session) {
             let number = pending.request.number;
@@ -368,7 +369,7 @@ impl<S: Server> Locks<S> {
             self.requests
                 .held
                 .insert((session, number), (pending.id, pending.asked));
-            let granters = if pending.is_of_all {
+            let granters = if pending.asks_all_nodes {
                 Granters::All
             } else {
                 Granters::Only(pending.granters)

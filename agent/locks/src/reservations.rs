@@ -8,47 +8,47 @@ use crate::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// After so many requests for other nodes' rows in a scope, this node reserves it: a value of the key's first column, or a table.
+/// This node reserves a scope after this many requests for others' rows in it. A scope is a value of the key's first column, or a table.
 const REQUESTS_FOR_VALUE: u32 = 16;
 const REQUESTS_FOR_TABLE: u32 = 64;
 
-/// Requests are counted for so many scopes, and this node reserves so many at most.
+/// The maximum numbers of scopes whose requests are counted, and of this node's reservations.
 const COUNTED_MAX: usize = 10_000;
 const RESERVED_MAX: usize = 1_000;
 
 /// A reservation lasts this long, so that unused ones don't add up. A node that still needs it takes it again.
 const LIFETIME_MS: Millis = 60_000;
 
-/// After another node has needed a reserved row, the scope stays unreserved for this long. Each time in a row doubles it.
+/// After another node has needed a reserved row, the scope stays unreserved for this long. The time doubles with each repetition.
 const BACKOFF_MS: Millis = 1_000;
 
 enum OwnState {
     /// The peers that have not consented, and the commits of those that have.
     Announced(BTreeSet<Node>, Positions),
     Usable,
-    /// The transactions that may rely on it.
+    /// Being withdrawn, once these transactions, which may rely on it, have ended.
     Draining(Vec<Transaction>),
 }
 
-struct Own {
+struct OwnReservation {
     scope: Rows,
     state: OwnState,
     since: Millis,
-    /// It ends as soon as it is usable: see [`Locks::note_conflict`].
+    /// Is it withdrawn as soon as all peers have consented? See [`Locks::note_conflict`].
     is_transient: bool,
-    /// A transaction that needs many of its rows. While that runs, other nodes' requests don't end it.
+    /// A transaction that needs many of the rows. While it runs, other nodes' requests don't end the reservation.
     kept_for: Option<Transaction>,
 }
 
 enum ForeignState {
-    /// The local transactions that may not have asked its holder.
+    /// The consent waits for these local transactions, which may have locked rows without asking the reservation's holder.
     Unanswered(Vec<Transaction>),
     Answered,
-    /// It lasts until this commit is visible.
+    /// The reservation still applies until the holder's commit at this position is visible.
     Withdrawn(Position),
 }
 
-struct Foreign {
+struct ForeignReservation {
     holder: Node,
     id: Id,
     scope: Rows,
@@ -57,12 +57,12 @@ struct Foreign {
 
 #[derive(Default)]
 pub(crate) struct Reservations {
-    own: BTreeMap<Id, Own>,
-    foreign: Vec<Foreign>,
+    own: BTreeMap<Id, OwnReservation>,
+    foreign: Vec<ForeignReservation>,
     /// The tables whose requests go to all nodes.
     doubted: BTreeSet<Table>,
     counts: BTreeMap<Rows, u32>,
-    /// Until when a scope stays unreserved, and for how long it did.
+    /// For each scope, the end of its backoff, and that backoff's length.
     backoffs: BTreeMap<Rows, (Millis, Millis)>,
     changed_at: Millis,
 }
@@ -105,23 +105,23 @@ impl Reservations {
             .map(|it| it.scope.table.clone())
     }
 
-    fn is_held_back(&self, scope: &Rows, now: Millis) -> bool {
+    fn is_in_backoff(&self, scope: &Rows, now: Millis) -> bool {
         self.backoffs
             .get(scope)
             .is_some_and(|(until, _)| now < *until)
     }
 
-    fn active(&mut self, scope: &Rows) -> Option<&mut Own> {
+    fn active(&mut self, scope: &Rows) -> Option<&mut OwnReservation> {
         let mut own = self.own.values_mut();
         own.find(|it| it.scope == *scope && !matches!(it.state, OwnState::Draining(_)))
     }
 }
 
 impl<S: Server> Locks<S> {
-    /// Stops trusting the authors of a table's rows until all its writers have met here once.
+    /// Stops trusting the authors of a table's rows until all peers have consented to a transient reservation of the table.
     pub(crate) fn doubt_authors(&mut self, table: Table) {
-        // The consents so far may be from before the cause.
-        let is_stale = |it: &Own| it.is_transient && it.scope.table == table;
+        // Consents that have already arrived may predate the cause of this doubt.
+        let is_stale = |it: &OwnReservation| it.is_transient && it.scope.table == table;
         for id in self
             .reservations
             .own
@@ -135,8 +135,8 @@ impl<S: Server> Locks<S> {
         self.note_conflict(table);
     }
 
-    /// Call it when an apply worker has found a concurrent write. Two nodes then each take themselves for the row's author, and
-    /// would go on without asking for as long as both write it often.
+    /// Call it when an apply worker has found a concurrent write. Two nodes then each regard themselves as the row's author, and would keep
+    /// writing it without asking for as long as both write it often.
     pub fn note_conflict(&mut self, table: Table) {
         if self.reservations.doubted.insert(table.clone()) {
             self.server.watch(&Rows::of_table(table));
@@ -155,14 +155,14 @@ impl<S: Server> Locks<S> {
         }
     }
 
-    /// Reserves a scope for a session's transaction, however often other nodes ask for its rows. Their reservations come first.
+    /// Reserves a scope for a session's transaction, even during a backoff. An existing reservation of a peer takes precedence.
     fn reserve_for(&mut self, session: Session, scope: Rows) {
         let all = &mut self.reservations;
-        let is_held_back = all.is_held_back(&scope, self.now);
+        let is_in_backoff = all.is_in_backoff(&scope, self.now);
         let is_taken = all
             .foreign
             .iter()
-            .any(|it| it.scope.contains(&scope) || is_held_back && scope.contains(&it.scope));
+            .any(|it| it.scope.contains(&scope) || is_in_backoff && scope.contains(&it.scope));
         if !is_taken && all.active(&scope).is_none() && all.own.len() < RESERVED_MAX {
             self.reserve(scope.clone(), false);
         }
@@ -194,7 +194,7 @@ impl<S: Server> Locks<S> {
         let Some(scope) = row.scopes().find(is_due) else {
             return;
         };
-        if !all.is_held_back(&scope, now)
+        if !all.is_in_backoff(&scope, now)
             && all.active(&scope).is_none()
             && all.own.len() < RESERVED_MAX
         {
@@ -202,11 +202,11 @@ impl<S: Server> Locks<S> {
         }
     }
 
-    /// Another node asks for this row. Its own rows must not cost it a round trip for long.
+    /// Ends the reservations that cover a row that another node asks for, so that it doesn't keep paying a round trip for its own rows.
     pub(crate) fn yield_reservations(&mut self, asker: Node, row: &Rows) {
         // Two reservations of the same rows would make both nodes ask for each.
         let has_reserved = self.reservations.holders_of(row).any(|it| it == asker);
-        let yields = |it: &Own| {
+        let yields = |it: &OwnReservation| {
             let is_kept =
                 || !has_reserved && it.kept_for.is_some_and(|it| self.server.is_running(it));
             it.scope.contains(row)
@@ -226,7 +226,7 @@ impl<S: Server> Locks<S> {
         }
     }
 
-    /// Returns reservations that cover all that the open transactions hold, and end with those.
+    /// Returns reservations that cover all locks of the open transactions, and that end with those transactions.
     pub(crate) fn reserve_used_tables(&mut self) -> Vec<(Id, Rows)> {
         for id in self.reservations.own.keys().copied().collect::<Vec<_>>() {
             self.drain(id);
@@ -246,7 +246,7 @@ impl<S: Server> Locks<S> {
         let (id, since) = (self.next_id(), self.now);
         self.reservations.own.insert(
             id,
-            Own {
+            OwnReservation {
                 scope,
                 state,
                 since,
@@ -280,7 +280,7 @@ impl<S: Server> Locks<S> {
         }
     }
 
-    /// The order matters: a transaction that becomes a user later no longer finds the reservation.
+    /// Begins to withdraw a reservation. It becomes unusable before the table's users are read, so later transactions can't rely on it.
     fn drain(&mut self, id: Id) {
         let own = self.reservations.own.get_mut(&id);
         if let Some(own) = own.filter(|it| !matches!(it.state, OwnState::Draining(_))) {
@@ -295,7 +295,7 @@ impl<S: Server> Locks<S> {
         }
     }
 
-    pub(crate) fn take_consent(&mut self, from: Node, id: Id, theirs: &Positions) {
+    pub(crate) fn handle_consent(&mut self, from: Node, id: Id, theirs: &Positions) {
         if let Some(OwnState::Announced(peers, positions)) =
             self.reservations.own.get_mut(&id).map(|it| &mut it.state)
         {
@@ -305,11 +305,11 @@ impl<S: Server> Locks<S> {
         }
     }
 
-    /// The order matters: a transaction that becomes a user later finds the watch.
-    pub(crate) fn take_reservation(&mut self, holder: Node, id: Id, scope: Rows) {
+    /// The watch begins before the table's users are read, so any transaction that isn't among them sees the watch.
+    pub(crate) fn handle_reservation(&mut self, holder: Node, id: Id, scope: Rows) {
         self.server.watch(&scope);
         let state = ForeignState::Unanswered(self.server.users(&scope.table));
-        self.reservations.foreign.push(Foreign {
+        self.reservations.foreign.push(ForeignReservation {
             holder,
             id,
             scope,
@@ -318,7 +318,7 @@ impl<S: Server> Locks<S> {
         self.reservations.changed_at = self.now;
     }
 
-    pub(crate) fn take_withdrawal(&mut self, from: Node, id: Id, position: Position) {
+    pub(crate) fn handle_withdrawal(&mut self, from: Node, id: Id, position: Position) {
         for it in self
             .reservations
             .foreign
@@ -349,7 +349,7 @@ impl<S: Server> Locks<S> {
         }
         for (id, scope) in new {
             self.server.watch(&scope);
-            self.reservations.foreign.push(Foreign {
+            self.reservations.foreign.push(ForeignReservation {
                 holder: peer,
                 id,
                 scope,
@@ -359,7 +359,7 @@ impl<S: Server> Locks<S> {
         self.reservations.changed_at = self.now;
     }
 
-    /// On its next connection the peer may use these IDs for other reservations.
+    /// Cancels the consents that are still owed to a peer. On its next connection the peer may use their IDs for other reservations.
     pub(crate) fn cancel_consents(&mut self, peer: Node) {
         for it in self
             .reservations
@@ -385,7 +385,7 @@ impl<S: Server> Locks<S> {
             .into_iter()
             .map(Rows::of_table)
         {
-            let is_announced = |it: &Own| {
+            let is_announced = |it: &OwnReservation| {
                 it.scope == scope && it.is_transient && matches!(it.state, OwnState::Announced(..))
             };
             if !self.reservations.own.values().any(is_announced) {
@@ -437,8 +437,8 @@ impl<S: Server> Locks<S> {
         }
     }
 
-    /// Returns whether it lasts.
-    fn advance_foreign(&mut self, it: &mut Foreign) -> bool {
+    /// Returns whether the reservation is kept.
+    fn advance_foreign(&mut self, it: &mut ForeignReservation) -> bool {
         match &it.state {
             ForeignState::Unanswered(users) if self.may_grant() && self.have_ended(users) => {
                 let positions = self.earlier_commits(&it.scope.table);

@@ -4,9 +4,9 @@ use crate::{Message, Millis, Mode, Node, Position, Reply, Rows, Session, Table, 
 
 /// The server, its sessions and its connections.
 ///
-/// A session locks a row without a request if all of this holds: the node is open, no watch covers the row, and either this node
-/// wrote the row's newest version or a usable reservation covers it. The session MUST become a user of the table before it
-/// checks that, and MUST count as a holder of the row from before the check.
+/// A session locks a row without a request if all of this holds: the deadline of [`Server::open_until`] has not passed, no watch covers the
+/// row, and either this node wrote the row's newest version or a usable reservation covers it. Before that check, the session MUST become
+/// one of the table's [`Server::users`], and MUST count as a holder of the row.
 pub trait Server {
     /// Sends a message on the current connection to a peer.
     fn send(&mut self, to: Node, message: &Message);
@@ -20,10 +20,19 @@ pub trait Server {
     /// How far a peer's commits are visible here.
     fn visible(&self, peer: Node) -> Position;
 
-    /// A position behind all of this node's commits.
+    /// How far a peer's commits have arrived here, so that they can be applied without it; 0 while its stream is broken.
+    fn received(&self, peer: Node) -> Position;
+
+    /// Does a stream with unapplied commits lack a working apply worker? All other streams may depend on those commits.
+    fn is_apply_failing(&self) -> bool;
+
+    /// Has a peer's machine accepted a connection whose login is still in progress?
+    fn is_logging_in(&self, peer: Node) -> bool;
+
+    /// A position at or after all of this node's commits.
     fn wal_end(&mut self) -> Position;
 
-    /// A position behind the commits of the local transactions that have locked rows of this table, and hold them no longer.
+    /// A position at or after the commits of the local transactions that have locked rows of this table, and hold them no longer.
     fn last_commit(&mut self, table: &Table) -> Position;
 
     /// The local sessions whose locks on this row conflict with `mode`.
@@ -32,16 +41,16 @@ pub trait Server {
     /// Makes local sessions wait for another node's table lock. It doesn't wait for the present holders, and lets the streams pass.
     fn block(&mut self, table: &Rows, mode: Mode);
 
-    /// Ends one block.
+    /// Undoes one call of [`Server::block`].
     fn unblock(&mut self, table: &Rows, mode: Mode);
 
-    /// The sessions that wait for a block.
+    /// The sessions that wait because of [`Server::block`].
     fn blocked_sessions(&mut self, table: &Rows, mode: Mode) -> Vec<Session>;
 
     /// Fails such a session's wait, because it is part of a deadlock.
     fn fail_blocked(&mut self, session: Session);
 
-    /// A peer's commit that has held locks of this table is visible, and was not known to be. `None` stands for any table.
+    /// Reports that a peer's commit, which held locks of this table, has become visible. `None` stands for any table.
     fn note_peer_commit(&mut self, table: Option<&Table>, peer: Node);
 
     /// The open transactions that have locked rows of this table, or are about to.
@@ -56,7 +65,7 @@ pub trait Server {
     /// Each local session that waits for a lock of this server, with one that blocks it.
     fn local_waits(&mut self) -> Vec<(Session, Session)>;
 
-    /// Sessions need a request for any row from this time on.
+    /// Lets sessions lock rows without a request until this deadline. Afterwards every row needs one.
     fn open_until(&mut self, deadline: Millis);
 
     /// Begins a watch: sessions need a request for these rows. Watches of the same rows add up.

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// A node with one data epoch.
+/// Identifies a node. A node gets a new number when its database is emptied.
 pub type Node = u32;
 
 /// A position in a node's WAL.
@@ -18,13 +18,13 @@ pub type Millis = u64;
 /// A session's process ID on its node.
 pub type Session = i32;
 
-/// Stands for the apply workers of a node, and for anything else that only delays a commit's visibility.
+/// A pseudo-session that stands for a node's apply workers, and for anything else that only delays a commit's visibility.
 pub const STREAMS: Session = 0;
 
 /// Names a request or a reservation among those of its node.
 pub type Id = u64;
 
-/// Names a set of locks, the same on all nodes. That is a table's rows, or what is locked like them, such as its unique values.
+/// Names a set of locks, identically on all nodes: a table's rows, or things that are locked like rows, such as its unique values.
 pub type Table = Vec<u8>;
 
 /// The rows of a table whose keys begin with these values. A lock names one row by its whole key.

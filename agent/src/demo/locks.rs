@@ -29,13 +29,13 @@ pub struct Race<'a> {
     clients: [Client; 2],
 }
 
-/// The agents continue when it is dropped, and repair the links.
+/// Dropping this resumes the agents, which then repair the links.
 struct PausedAgents(Vec<ProcessIdentity>);
 
 impl Drop for PausedAgents {
     fn drop(&mut self) {
         for agent in &self.0 {
-            // It is this user's process, which has taken the first signal.
+            // Errors are ignored: the process belongs to this user, and has accepted `SIGSTOP`.
             let _ = agent.signal(Signal::SIGCONT);
         }
     }
@@ -81,7 +81,7 @@ impl<'a> Race<'a> {
             owner,
             clients,
         };
-        race.order(&["wait", "--for=converged"]).await?;
+        race.run_command(&["wait", "--for=converged"]).await?;
         Ok(race)
     }
 
@@ -106,7 +106,7 @@ impl<'a> Race<'a> {
 
     /// Cuts all links while both write.
     pub async fn in_partition(&self) -> Result<String> {
-        self.order(&["wait", "--for=converged"]).await?;
+        self.run_command(&["wait", "--for=converged"]).await?;
         let agents = PausedAgents(self.state.nodes.iter().filter_map(|it| it.agent).collect());
         agents
             .0
@@ -120,8 +120,13 @@ impl<'a> Race<'a> {
             .await??;
         }
         let [first, second] = &self.clients;
+        // The writers pause until the nodes count each other as absent. A disabled stream first has ten seconds to resume.
+        let timeouts = format!(
+            "SET lock_timeout = 0; SET statement_timeout = {}",
+            WAIT_MAX.as_millis()
+        );
         for client in [first, second] {
-            client.batch_execute("SET lock_timeout = 0").await?;
+            client.batch_execute(&timeouts).await?;
         }
         let (lost, kept) = (add(first, 10).await?, add(second, 1).await?);
         Ok(format!(
@@ -132,17 +137,17 @@ impl<'a> Race<'a> {
     /// Shows and accepts the incident.
     pub async fn after_partition(&self) -> Result<String> {
         let has_incident = async || {
-            let shown = self.order(&["conflict", "show"]).await.ok()?;
+            let shown = self.run_command(&["conflict", "show"]).await.ok()?;
             shown
                 .lines()
                 .find(|it| it.contains("demo_account"))
                 .map(str::to_owned)
         };
         let incident = await_success("the conflict is reported", has_incident).await?;
-        self.order(&["conflict", "accept", "--all"]).await?;
-        self.order(&["wait", "--for=converged"]).await?;
+        self.run_command(&["conflict", "accept", "--all"]).await?;
+        self.run_command(&["wait", "--for=converged"]).await?;
         let balance = add(&self.clients[0], 0).await?;
-        let is_healthy = async || self.order(&["status"]).await.ok().map(drop);
+        let is_healthy = async || self.run_command(&["status"]).await.ok().map(drop);
         // The demo goes on to show `status`, whatever that says.
         let _ = timeout(WAIT_MAX / 6, await_success("", is_healthy)).await;
         Ok(format!(
@@ -151,7 +156,7 @@ impl<'a> Race<'a> {
     }
 
     /// Runs a command on the first node, and returns its output.
-    async fn order(&self, arguments: &[&str]) -> Result<String> {
+    async fn run_command(&self, arguments: &[&str]) -> Result<String> {
         let first = self.state.nodes.first().context("there is no node")?;
         let mut command = Command::new(&self.state.program);
         command

@@ -69,7 +69,7 @@ pub struct DemoState {
     pub program: PathBuf,
     /// The password of the demo's role.
     pub password: Password,
-    /// Those of the sites' roles.
+    /// The passwords of the sites' roles.
     #[serde(default)]
     site_passwords: BTreeMap<String, Password>,
     /// How many of the nodes, from the first, found the cluster.

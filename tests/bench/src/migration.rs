@@ -3,7 +3,7 @@
 //! `fsync = on`, as servers run, and with `fsync = off`, where no wait for the disk hides a cost.
 
 use crate::rates::{TABLE, USES};
-use crate::{NEVER, median, report, script};
+use crate::{NEVER, median, number_or, report, script};
 use anyhow::{Context, Result};
 use pgaa_base::clock::Clocks;
 use pgaa_harness::command::{run, server_file};
@@ -14,8 +14,8 @@ use std::fmt::Write;
 /// Rounds of each; the middle one counts.
 const ROUNDS: usize = 5;
 
-/// Tables in a round, with five statements each.
-const TABLES: usize = 60;
+/// Tables in a round, with five statements each, unless `TABLES` is set.
+const TABLES: u32 = 60;
 
 /// The uses that are compared with one server.
 const USES_ALONE: usize = 400;
@@ -50,13 +50,18 @@ fn measure_with(fsync: &str) -> Result<()> {
             alone,
             caught_up: &caught_up,
         };
+        let tables = number_or("TABLES", TABLES)?;
         let several = format!(
             "{} schema statements, on 3 nodes / on one server",
-            5 * TABLES
+            5 * tables
         );
-        compare(&several, "3", &servers, |round| migration(round, false))?;
+        compare(&several, "3", &servers, |round| {
+            migration(round, tables, false)
+        })?;
         let at_once = "the same in one transaction";
-        compare(at_once, "3", &servers, |round| migration(round, true))?;
+        compare(at_once, "3", &servers, |round| {
+            migration(round, tables, true)
+        })?;
         for node in [nodes[0], alone] {
             node.application_sql(TABLE)?;
         }
@@ -118,9 +123,9 @@ fn seconds(node: &Node, statements: &str) -> Result<f64> {
 }
 
 /// Tables as migrations of frameworks create them.
-fn migration(round: usize, at_once: bool) -> String {
+fn migration(round: usize, tables: u32, at_once: bool) -> String {
     let mut text = String::new();
-    for number in 0..TABLES {
+    for number in 0..tables {
         let table = format!("t{}_{round}_{number}", u8::from(at_once));
         let _ = writeln!(
             text,

@@ -10,6 +10,7 @@ pub mod balancer;
 pub mod cgroup;
 pub mod cluster;
 pub mod command;
+pub mod contention;
 pub mod copies;
 pub mod deadline;
 pub mod disk;

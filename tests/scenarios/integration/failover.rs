@@ -200,7 +200,7 @@ pub fn configure_routing(node: &Node) -> Result<()> {
     );
     let text = fs::read_to_string(node.config_file())?;
     let postgres = format!(
-        "[postgres]\nclients = [\"10.77.0.14/32\"]\nrestart_command = [\"sh\", \"-c\", {command:?}]\n"
+        "[postgres]\nclients = [\"10.77.0.14/31\"]\nrestart_command = [\"sh\", \"-c\", {command:?}]\n"
     );
     let text = text.replace("[postgres]\n", &postgres);
     let probes = "[network]\nprobes = \"0.0.0.0:7434\"\n";

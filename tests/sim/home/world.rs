@@ -190,7 +190,7 @@ impl World {
         self.nodes[number].keeper.is_some() && self.nodes[number].standing != Standing::Down
     }
 
-    fn is_linked(&self, one: usize, other: usize) -> bool {
+    pub fn is_linked(&self, one: usize, other: usize) -> bool {
         let (one, other) = (&self.nodes[one], &self.nodes[other]);
         one.side == other.side && one.keeper.is_some() && other.keeper.is_some()
     }
@@ -247,10 +247,7 @@ impl World {
             let (begun, position) = peer.round.take().unwrap_or((now, written));
             match (is_active, is_read) {
                 (true, true) if has < position => peer.round = Some((begun, position)),
-                (true, true) => {
-                    peer.caught_up.with_server = Some(Mono(begun));
-                    peer.caught_up.with_incidents = Some(Mono(begun));
-                }
+                (true, true) => peer.caught_up.with_server = Some(Mono(begun)),
                 (true, false) if has >= received => peer.caught_up.with_received = Some(Mono(now)),
                 (true | false, _) => {}
             }

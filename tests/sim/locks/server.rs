@@ -41,6 +41,8 @@ pub struct Model {
     pub knows_initial: bool,
     /// How many commits of each node are visible, including its own.
     pub applied: Vec<Position>,
+    /// How many commits of each node are in the spool.
+    pub received: Vec<Position>,
     pub row_locks: Vec<RowLock>,
     /// The sessions that have passed the protocol, and wait for a local lock.
     pub entering: BTreeMap<Session, (usize, Mode)>,
@@ -66,6 +68,7 @@ impl Model {
             versions: self.versions.clone(),
             knows_initial: self.knows_initial,
             applied: self.applied.clone(),
+            received: self.received.clone(),
             started_at: self.applied[self.me as usize],
             ..Model::default()
         }
@@ -111,6 +114,18 @@ impl Server for Model {
 
     fn visible(&self, peer: Node) -> Position {
         self.applied[peer as usize]
+    }
+
+    fn received(&self, peer: Node) -> Position {
+        self.received[peer as usize]
+    }
+
+    fn is_apply_failing(&self) -> bool {
+        false
+    }
+
+    fn is_logging_in(&self, _peer: Node) -> bool {
+        false
     }
 
     fn wal_end(&mut self) -> Position {

@@ -102,6 +102,7 @@ impl World {
                 me,
                 versions: versions.clone(),
                 knows_initial,
+                received: applied.clone(),
                 applied,
                 ..Model::default()
             };
@@ -282,8 +283,29 @@ impl World {
     fn apply(&mut self, node: Node) {
         self.locks(node).server.stream_blockers.clear();
         for origin in self.nodes().filter(|it| *it != node) {
+            while self.receive_next(node, origin) {}
             while !self.has(Fault::Lag(node)) && self.apply_next(node, origin) {}
         }
+    }
+
+    /// Spools a commit once its causes are spooled.
+    fn receive_next(&mut self, node: Node, origin: Node) -> bool {
+        let received = &self.machines[node as usize].locks.server.received;
+        let count = received[origin as usize];
+        let Some(commit) = self.machines[origin as usize]
+            .log
+            .get(usize::try_from(count).unwrap())
+        else {
+            return false;
+        };
+        let has_it =
+            |peer: Node| self.machines[peer as usize].locks.server.applied[origin as usize] > count;
+        let has_cause = |it: Node| it == node || commit.seen[it as usize] <= received[it as usize];
+        let has_arrived = commit.at + self.delay_ms + TICK_MS <= self.now
+            && self.nodes().any(|it| has_it(it) && self.can_talk(node, it))
+            && self.nodes().all(has_cause);
+        self.locks(node).server.received[origin as usize] += Position::from(has_arrived);
+        has_arrived
     }
 
     fn apply_next(&mut self, node: Node, origin: Node) -> bool {
@@ -295,12 +317,7 @@ impl World {
         else {
             return false;
         };
-        let has_it = |peer: Node| {
-            self.machines[peer as usize].locks.server.applied[origin as usize] >= position
-        };
-        let has_arrived = commit.at + self.delay_ms + TICK_MS <= self.now
-            && self.nodes().any(|it| has_it(it) && self.can_talk(node, it));
-        if !has_arrived
+        if self.machines[node as usize].locks.server.received[origin as usize] < position
             || commit
                 .seen
                 .iter()

@@ -20,7 +20,7 @@ pub const TOKENS_MAX: usize = 256;
 /// How long a founding token is good after the founding for the machines that are expected.
 pub const OUTLIVES_FOUNDING: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// The limit of a token that an operator has created for any number of machines. Without a limit it would need a vacancy.
+/// The limit of a token that an operator has created for any number of machines. `None` would mean that the token only fills vacancies.
 const ANY_NUMBER: u32 = u32::MAX;
 
 /// A change to the tokens was refused.
@@ -345,9 +345,9 @@ impl Tokens {
         Ok(entry.secret.clone())
     }
 
-    /// Has nobody said how many machines this token is for?
+    /// Does this token only fill vacancies, because it has no limit of machines?
     #[must_use]
-    pub fn is_uncounted(&self, id: &TokenId) -> bool {
+    pub fn only_fills_vacancies(&self, id: &TokenId) -> bool {
         let entries = self.lock();
         entries.get(id).is_none_or(|it| it.machines_max.is_none())
     }

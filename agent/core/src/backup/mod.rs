@@ -40,11 +40,11 @@ pub struct BackupPolicy {
 /// How long an owner may be down. It outlasts a restart of its server, and is half of the default `backup.archive_timeout_s`.
 const DOWN_MAX: Duration = Duration::from_secs(30);
 
-/// How long an owner that runs may be behind or unable. A large transaction delays every node, and a successor would do no better.
+/// How long a running owner may lag or be unable to archive. A large transaction delays every node, and a successor would do no better.
 const BEHIND_MAX: Duration = Duration::from_secs(600);
 
 impl BackupPolicy {
-    /// How long other nodes wait before they take over from an owner. One that is down archives nothing.
+    /// How long other nodes wait before they take over from an owner. An owner that is down archives nothing, so it gets less time.
     #[must_use]
     pub fn hand_over(&self, is_owner_down: bool) -> Duration {
         let default = if is_owner_down { DOWN_MAX } else { BEHIND_MAX };

@@ -307,8 +307,8 @@ impl NodeRecord {
 pub struct HomeAnnouncement {
     /// Should applications write here now?
     pub able: bool,
-    /// The term in which the node was the home of the mesh under release 0.6.0 or earlier; 0: none. Releases before 0.6.0 have stored the
-    /// homes nowhere else, so after an upgrade the holder resumes by this term.
+    /// The term in which the node was the home of the mesh under release 0.6.0 or earlier; 0: none. Releases before 0.6.0 stored the homes
+    /// only here, so after an upgrade the holder resumes from this term.
     pub mesh: u64,
     /// The same for the home of its site.
     pub site: u64,

@@ -24,7 +24,7 @@ pub enum Release {
 }
 
 impl Release {
-    /// Of a version such as "0.6.0". `None` for another text.
+    /// Classifies a version such as "0.6.0". `None` if it can't be parsed.
     #[must_use]
     pub fn of(version: &str) -> Option<Release> {
         let mut numbers = version.split('.').map(|part| part.parse::<u32>().ok());
@@ -36,8 +36,8 @@ impl Release {
         })
     }
 
-    /// Of the agent that answers with this generation. `None` if an earlier run has written the record: after an upgrade with
-    /// all nodes stopped, the stored records still have the old versions.
+    /// Classifies the running agent, which has answered with `generation`. `None` if an earlier run has written the record: after an
+    /// upgrade with all nodes stopped, the stored records still have the old versions.
     #[must_use]
     pub fn running(record: &NodeRecord, generation: u64) -> Option<Release> {
         Release::of(&record.versions.agent).filter(|_| record.generation >= generation)

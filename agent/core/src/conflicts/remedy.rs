@@ -10,7 +10,7 @@ use crate::schema::order::{ChangeOrder, Diverged};
 pub const EARLIER_MISSING: &str = "PGAA2";
 
 /// The SQLSTATE of a term that excludes a commit which this node can't undo.
-const NOT_UNDONE: &str = "PGAA3";
+const UNDO_FAILED: &str = "PGAA3";
 
 /// `times` is how often it has failed, and `order` how its schema change relates to those that were run here.
 #[must_use]
@@ -22,10 +22,10 @@ pub fn explain_failure(
     let sqlstate = failure.sqlstate.as_str();
     let diverged = order
         .and_then(ChangeOrder::diverged)
-        .or((sqlstate == NOT_UNDONE).then_some(Diverged::Subscriber))
+        .or((sqlstate == UNDO_FAILED).then_some(Diverged::Subscriber))
         .filter(|_| times > 1 && is_lasting(sqlstate));
     let why = match diverged {
-        Some(_) if sqlstate == NOT_UNDONE => {
+        Some(_) if sqlstate == UNDO_FAILED => {
             "it needs a late commit undone, so this node is resynchronised"
         }
         Some(Diverged::Provider) => {

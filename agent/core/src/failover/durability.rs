@@ -22,7 +22,7 @@ use std::time::Duration;
 pub struct DurabilityPolicy {
     /// How many nodes must have a commit, this one among them.
     pub copies: u16,
-    /// Is it left to [`DurabilityPolicy::in_effect`] to add a copy in this node's site?
+    /// Should [`DurabilityPolicy::in_effect`] add a copy in this node's site?
     pub wants_local_copy: bool,
     /// The number of sites that the copies must span: 1 or 2.
     pub sites: u16,
@@ -67,9 +67,10 @@ impl Default for DurabilityPolicy {
 }
 
 impl DurabilityPolicy {
-    /// The policy among these subscribers, and those of them that commits may wait for.
+    /// Returns the effective policy for these subscribers, and the subscribers that commits may wait for.
     ///
-    /// By default that is one in the same site, if there is any. Nobody has asked for it, so commits never insist on it.
+    /// By default a commit waits for one copy in the same site, if a subscriber is there. No operator has asked for that copy, so the
+    /// policy is never strict.
     #[must_use]
     pub fn in_effect(self, mut subscribers: Subscribers) -> (DurabilityPolicy, Subscribers) {
         if !self.wants_local_copy {

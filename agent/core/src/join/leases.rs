@@ -239,7 +239,7 @@ impl HeldLeases {
         )))
     }
 
-    /// Asks every member and witness that has given its lease for a step.
+    /// Requests `step` from every member and witness that has granted its lease.
     pub(super) async fn request_of_all<H: JoinHost>(
         &self,
         host: &H,

@@ -19,7 +19,7 @@ pub use host::{
 };
 pub use lease::{GRACE, Lease, RequesterState, StepRefusal};
 pub use preflight::{ExportDisk, JoinProblem, ServerFacts, find_problems, find_remarks};
-pub use resync::{EXPIRING, UNSENT, reinit_source};
+pub use resync::{EXPIRING_SUFFIX, UNSENT, reinit_source};
 
 use crate::cluster::lifecycle::Stage;
 use crate::cluster::reachability::Reach;

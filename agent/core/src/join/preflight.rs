@@ -14,7 +14,7 @@ pub struct ServerFacts {
     pub version_num: u32,
     /// The database's encoding, collation and character type: "UTF8, C.UTF-8, C.UTF-8".
     pub locale: String,
-    /// The name of the bootstrap superuser, which doesn't replicate. Empty if a member's agent doesn't tell.
+    /// The name of the bootstrap superuser, which doesn't replicate. Empty if a member's agent doesn't report it.
     pub superuser: String,
     /// The version of the collation that the operating system gives; empty where it has none.
     pub collation_version: String,

@@ -23,7 +23,7 @@ const DRAIN_MAX: Duration = Duration::from_secs(120);
 pub const UNSENT: &str = ".unsent";
 
 /// An empty file with an export's name and this ending warns that the export will be deleted.
-pub const EXPIRING: &str = ".expiring";
+pub const EXPIRING_SUFFIX: &str = ".expiring";
 
 /// The polling interval.
 const POLL_PERIOD: Duration = Duration::from_millis(100);

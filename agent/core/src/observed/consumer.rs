@@ -3,10 +3,10 @@
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// A consumer that has read within this time is making progress. One that streams reads each second.
+/// A consumer that has read within this time is making progress. A streaming consumer reads every second.
 const ACTIVE_WITHIN: Duration = Duration::from_secs(5);
 
-/// A consumer that has not read for this long stands still.
+/// A consumer that has not read for this long is stalled.
 const STALLED_AFTER: Duration = Duration::from_secs(60);
 
 /// A consumer's slot, as one node has it.
@@ -22,7 +22,7 @@ pub struct Consumer {
     pub lag_bytes: u64,
     /// The WAL that the slot retains here.
     pub retained_bytes: u64,
-    /// The part of that which counts against the budget. It leaves out what open transactions retain anyway.
+    /// The part of the retained WAL that counts against the budget. It leaves out what open transactions retain anyway.
     pub budgeted_bytes: u64,
     /// Does this node have all changes that the consumer lacks?
     pub can_continue_here: bool,

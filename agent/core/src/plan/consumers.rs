@@ -6,7 +6,7 @@ use crate::observed::consumer::Consumer;
 use crate::plan::action::Action;
 use crate::wal_guard::{self, RetentionLevel, SlotEvaluation, SlotPolicy, format_size};
 
-/// As for a member, the budget spares a consumer that is reading. The disk's reserve doesn't.
+/// As with a member's slot, the WAL budget doesn't apply while the consumer is reading. The disk's reserve always applies.
 fn evaluate(inputs: &Inputs<'_>, consumer: &Consumer) -> Option<SlotEvaluation> {
     let policy = SlotPolicy {
         budget_bytes: inputs
@@ -25,7 +25,7 @@ fn evaluate(inputs: &Inputs<'_>, consumer: &Consumer) -> Option<SlotEvaluation> 
     ))
 }
 
-/// The action against the consumer that retains the most WAL beyond its budget.
+/// Chooses the slot to discard: the one that retains the most WAL among those that exceed their limit.
 pub(super) fn slot_to_discard(inputs: &Inputs<'_>) -> Option<Action> {
     let consumers = inputs.observed.postgres.known()?.storage.consumers.iter();
     let (consumer, judged) = consumers

@@ -273,7 +273,8 @@ fn has_backlog(edge: &EdgeReport) -> bool {
         && edge.spool.received > edge.position
 }
 
-/// A member that lacks another node's changes never applies a joiner's, which follow them. Its resynchronisation waits for the join.
+/// A member that lacks another node's changes never applies a joiner's changes, which depend on them. The member's resynchronisation waits
+/// for the join, so the join must not wait for the member.
 fn awaits_resync(member: &NodeRecord, edge: &EdgeReport) -> bool {
     let is_lacking = |it: &EdgeReport| it.state == EdgeState::NeedsResync;
     edge.state == EdgeState::Connecting && member.edges.values().any(is_lacking)

@@ -217,7 +217,7 @@ fn classify_supply(
         }
         _ if !facts.worker => !lasts(inputs.memory.down_since.get(name), STILL),
         _ => {
-            // The receiver connects anew for a relay, while its worker stays.
+            // A new relay makes the receiver reconnect, but doesn't restart the apply worker.
             let age = relay_age(view, name)
                 .map_or(facts.order.worker_age, |it| it.min(facts.order.worker_age));
             facts.order.is_in_transaction || stream.still_for.min(age) < IDLE_MAX

@@ -8,7 +8,7 @@ use crate::cluster::reachability::Reach;
 use crate::cluster::record::{EdgeState, NodeRecord};
 use crate::finding::{Finding, FindingCode, Health, Subject};
 use crate::ids::NodeId;
-use crate::join::{EXPIRING, UNSENT, has_all_changes, refused_member, takes_part};
+use crate::join::{EXPIRING_SUFFIX, UNSENT, has_all_changes, refused_member, takes_part};
 use crate::schema::order::Diverged;
 use std::collections::BTreeSet;
 
@@ -94,7 +94,7 @@ pub(super) fn add_findings(view: &View<'_>, plan: &mut Plan) {
                 .push(unsent_finding(file, view.inputs.lifecycle.replaced));
             continue;
         }
-        if let Some(file) = file.strip_suffix(EXPIRING) {
+        if let Some(file) = file.strip_suffix(EXPIRING_SUFFIX) {
             plan.findings.push(Finding {
                 severity: Health::Degraded,
                 code: FindingCode::ExportExpiring.into(),

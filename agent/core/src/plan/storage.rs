@@ -1,4 +1,4 @@
-//! Reports damaged pages, and users' subscriptions that stand still.
+//! Reports damaged pages, and users' subscriptions that are stopped or keep failing.
 
 use super::{Plan, View};
 use crate::cluster::lifecycle::Stage;
@@ -33,7 +33,7 @@ pub(super) fn add_findings(view: &View<'_>, plan: &mut Plan) {
     }));
 }
 
-/// A node that has left reports them too.
+/// Reports the users' subscriptions that the agent has disabled, also on a node that has left.
 pub(super) fn add_subscription_findings(view: &View<'_>, plan: &mut Plan) {
     let lifecycle = view.inputs.lifecycle;
     let has_left = lifecycle.replaced || matches!(lifecycle.stage, Stage::Leaving | Stage::Left);

@@ -10,7 +10,7 @@ use std::time::Duration;
 /// Longer than the period of any task that slows down, so that each has run since the last commit.
 const IDLE_AFTER: Duration = Duration::from_secs(6);
 
-/// The interval of an idle node's heartbeats and observations. Nothing takes an edge for stalled after so short a silence.
+/// The interval of an idle node's heartbeats and observations. It is shorter than any timeout after which an edge counts as stalled.
 pub const IDLE_PERIOD: Duration = Duration::from_secs(2);
 
 /// The server's activity, and since when it has had that value in a settled mesh.

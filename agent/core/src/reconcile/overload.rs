@@ -7,17 +7,17 @@ const PAUSE_FACTOR: u32 = 10;
 
 const PAUSE_MAX: Duration = Duration::from_secs(4);
 
-/// The durations of the last observations. A single one also takes long when the schema has changed.
+/// The durations of the last observations. One slow observation doesn't show overload, because a schema change causes that too.
 #[derive(Debug, Default)]
-pub struct ObservingTimes([Duration; 3]);
+pub struct ObservationDurations([Duration; 3]);
 
-impl ObservingTimes {
+impl ObservationDurations {
     /// Notes an observation's duration.
     pub fn note(&mut self, duration: Duration) {
         self.0 = [duration, self.0[0], self.0[1]];
     }
 
-    /// The last one's duration.
+    /// The last observation's duration.
     #[must_use]
     pub fn last(&self) -> Duration {
         self.0[0]
@@ -37,7 +37,7 @@ mod tests {
 
     #[test]
     fn only_lasting_slowness_lengthens_the_pause() {
-        let mut times = ObservingTimes::default();
+        let mut times = ObservationDurations::default();
         let pauses = [5, 5, 5, 3000, 200, 300, 900, 900, 900, 5].map(|ms| {
             times.note(Duration::from_millis(ms));
             times.poll_pause().as_millis()

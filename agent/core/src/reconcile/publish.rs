@@ -117,7 +117,7 @@ fn make_record(
             pglogical: facts.pglogical.clone().unwrap_or_default(),
             schema: publisher.schema,
         },
-        // Peers refuse an outdated agent, so this one must not repeat the version of its predecessor.
+        // Peers refuse an outdated agent, so the record must not keep the version from before an upgrade.
         None => Versions {
             agent,
             ..previous

@@ -1,4 +1,4 @@
-//! The section of the status on row locks. The server module takes them: see `docs/design/row-locks.md`.
+//! The section of the status on row locks. The server module takes the locks: see `docs/design/row-locks.md`.
 
 use crate::finding::{Finding, FindingCode, Health, Subject};
 use crate::time::Mono;
@@ -6,15 +6,15 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A member that returns stays absent until both nodes have caught up. That is no fault for this long.
+/// A member that returns stays absent until both nodes have caught up. An absence is reported only after this time.
 const ABSENCE_MAX: Duration = Duration::from_secs(30);
 
 /// Row locks across the nodes, as one node sees them. The counts are since its lock worker's start.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LocksReport {
-    /// How it treats each other server.
+    /// The state of each other server, as this node sees it.
     pub peers: Vec<LockPeer>,
-    /// The number of its sessions that wait.
+    /// The number of this node's sessions that wait for a lock.
     pub waiting: u64,
     /// The longest of these waits.
     pub waits: Vec<LockWait>,
@@ -22,9 +22,9 @@ pub struct LocksReport {
     pub tables: Vec<TableTraffic>,
     /// The requests for other nodes' rows.
     pub requests: u64,
-    /// The time that its sessions have waited.
+    /// The total time that this node's sessions have waited.
     pub wait_ms: u64,
-    /// Its transactions that have failed in a deadlock between nodes.
+    /// This node's transactions that have failed in a deadlock between nodes.
     pub deadlocks: u64,
 }
 
@@ -46,7 +46,7 @@ pub struct LockWait {
     pub kind: String,
     /// The schema of the lock's table; empty if it has none.
     pub schema: String,
-    /// That table.
+    /// The name of the lock's table.
     pub table: String,
     /// How long it has waited.
     pub wait_ms: u64,
@@ -72,15 +72,15 @@ pub struct LockBlocker {
 pub struct TableTraffic {
     /// As in [`LockWait`].
     pub kind: String,
-    /// Its schema.
+    /// The table's schema.
     pub schema: String,
     /// Its name.
     pub table: String,
-    /// Their number.
+    /// The number of requests.
     pub requests: u64,
     /// The time that sessions have waited for its rows.
     pub wait_ms: u64,
-    /// The deadlocks among them.
+    /// The deadlocks among these waits.
     pub deadlocks: u64,
 }
 
@@ -102,12 +102,12 @@ impl LocksReport {
     }
 }
 
-/// Since when the server has skipped each member that answers the agent.
+/// The members that answer the agent but are absent for the row locks, and since when each has been.
 #[derive(Debug, Default)]
 pub struct SkippedMembers(BTreeMap<String, Mono>);
 
 impl SkippedMembers {
-    /// One finding for each member that has been skipped for long. One that doesn't answer has a finding already.
+    /// One finding for each member that has been absent for too long. A member that doesn't answer already has another finding.
     pub fn findings(
         &mut self,
         peers: &[LockPeer],

@@ -132,7 +132,7 @@ pub struct SilenceTimer {
 }
 
 impl SilenceTimer {
-    /// For how long this machine has seen no change. `heartbeats` are those of a mesh whose owner doesn't archive.
+    /// For how long this machine has seen no change. `heartbeats` reveal a running mesh whose backup owner doesn't archive.
     pub fn observe(
         &mut self,
         contents: &[StanzaContents],

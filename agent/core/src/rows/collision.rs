@@ -318,11 +318,9 @@ async fn read_pair<'a, H: Rows>(
     if !is_still || !conflicting.is_right_at(index) {
         // Then the node has all that the blocked version depends on, such as a change that has freed the value.
         host.fence().await?;
-        (own, conflicting) = try_join(
-            own.read_again(host, table),
-            conflicting.read_again(host, table),
-        )
-        .await?;
+        // In this order: if both keep changing, the row that is read last tends to be newer, and only `own` can win in this attempt.
+        conflicting = conflicting.read_again(host, table).await?;
+        own = own.read_again(host, table).await?;
     }
     let written = blocked.repair.right.as_ref().and_then(|right| right.stamp);
     // For a row at rest the rule has weighed the deletes already.

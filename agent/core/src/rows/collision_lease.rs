@@ -12,7 +12,7 @@ use std::time::Duration;
 pub enum CollisionLease {
     /// Before it reads the rows.
     Acquire(Duration),
-    /// Before it orders repairs. Fails if another node has had the table since.
+    /// While it waits for a fence, and before it orders repairs. Fails if another node has had the table since.
     Renew(Duration),
     /// None of its repairs is in transit.
     Release,
@@ -56,7 +56,7 @@ pub(super) async fn request_lease<H: Rows>(
 ) -> Result<bool, ComparisonFailure> {
     let mut nodes = host.nodes();
     nodes.sort_unstable();
-    // Two requesters meet at the first node, and not crosswise.
+    // Ask the first node before the others, so that two requesters can't each get a part of the grants.
     if matches!(lease, CollisionLease::Acquire(_))
         && !nodes.is_empty()
         && !host.lease(nodes.remove(0), table, lease).await?

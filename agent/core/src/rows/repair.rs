@@ -79,8 +79,8 @@ async fn order_batch<H: Rows>(
     Ok(join_all(orders).await.into_iter().flatten().collect())
 }
 
-/// Repairs the rows in concurrent batches, and then resolves the collisions of all. If there are any, it returns whether this node has
-/// got the table's lease, which the caller must release.
+/// Repairs the rows in concurrent batches, and then resolves their collisions. Returns `None` if there were none, and otherwise whether
+/// this node got the table's lease, which the caller must then release.
 pub(super) async fn repair_all<H: Rows>(
     host: &H,
     table: &str,

@@ -60,9 +60,9 @@ impl fmt::Display for Term {
     }
 }
 
-/// A holder's notice that a transaction is about to commit. It does so only when a majority has stored this.
+/// A holder's notice that a transaction is about to commit. The transaction commits only after a majority has stored the notice.
 ///
-/// The greatest one covers all earlier ones: their commits precede its own, or its holder has waited for them.
+/// The greatest announcement covers all earlier ones: their commits precede its commit, or its holder has waited for them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Announcement {
     /// The lease's term.
@@ -141,7 +141,7 @@ pub struct SchemaResponse {
     pub leases: BTreeSet<Term>,
     /// Does another node wait for the lease, or for its end?
     pub awaited: bool,
-    /// The greatest one that the member has stored.
+    /// The greatest announcement that the member has stored.
     pub announcement: Option<Announcement>,
 }
 

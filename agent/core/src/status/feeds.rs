@@ -4,8 +4,8 @@ use super::{MemberReport, StatusReport};
 use crate::cluster::reachability::Reach;
 use crate::cluster::state::NodeState;
 
-/// How many other servers must have received a transaction before a consumer gets it. With this one they are a majority of the
-/// servers. Fewer will do while witnesses complete a majority without the others.
+/// How many other servers must have received a transaction before a consumer gets it. Together with this server they form a majority of the
+/// servers. While witnesses complete a majority of the members, the servers that are up suffice.
 #[must_use]
 pub fn required_copies(report: &StatusReport) -> u16 {
     let has_joined = |it: &&MemberReport| {

@@ -45,7 +45,7 @@ const TTL_RANGE: RangeInclusive<Duration> =
 /// How long a command waits for an agent that has just started. Some commands repair a server that hangs.
 const FIRST_OBSERVATION_MAX: Duration = Duration::from_secs(8);
 
-/// After this time, a command that follows the status begins with an older report.
+/// How long a command that watches the status waits for a fresh report. After that it starts with an older one.
 const REFRESH_MAX: Duration = Duration::from_secs(2);
 
 const SHARED_SEQUENCES: &str =
@@ -63,7 +63,7 @@ impl ControlHost for ControlService {
     async fn refresh_status(&self) {
         let mut reports = self.0.watch_status();
         reports.mark_unchanged();
-        // The first may be of a turn that is already running.
+        // Wait for two reports, because the first may come from an iteration of the loop that is already running.
         let observed = async {
             for _ in 0..2 {
                 self.0.cluster.changed.notify_one();
@@ -468,7 +468,7 @@ async fn begin_leave(node: &Arc<DaemonContext>, force: bool) -> anyhow::Result<A
     if node.cluster.lifecycle().stage == Stage::Ready {
         drained = Some(drain_node(&node.for_failover, "this node leaves the mesh").await);
     }
-    // First, because the plan of a ready node would allow connections again.
+    // Change the stage before blocking, because the plan of a ready node would allow connections again.
     node.cluster.enter_stage(Stage::Leaving)?;
     let blocked = join::block_applications(&node.for_join).await;
     blocked.context("correct this, and run pgaa-agent node leave again")?;

@@ -74,7 +74,7 @@ impl PairingHost for PairingService {
             let text = "this member does not hold the CA yet; ask another one";
             Refusal::new("no_authority", text)
         };
-        // It gets the tokens' limits together with the CA.
+        // A member gets the tokens' limits together with the CA, so it can't check for a vacancy before that.
         if !node.for_cluster.trust.holds_authority() {
             return Err(no_authority());
         }

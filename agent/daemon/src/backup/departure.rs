@@ -20,7 +20,7 @@ pub(super) async fn await_departure(node: &BackupContext) {
     }
 }
 
-/// Call it when nothing else works on the backups any more.
+/// Call it only after all other backup work has stopped.
 pub(super) async fn end_backups(node: &BackupContext) {
     node.backups.shown().findings.clear();
     if is_archiving(node) && timeout(LAST_WAL_MAX, archive_last_wal(node)).await.is_err() {

@@ -89,8 +89,13 @@ fn full_backups(contents: &StanzaContents) -> impl Iterator<Item = &BackupSet> {
 
 /// The first moment that `backup.keep_full` covers, if the mesh has that many routine full backups.
 ///
-/// A stanza's first backup and one that ends a gap are not routine. Otherwise a few changes of the owner would expire the whole past.
-fn routine_from(contents: &[StanzaContents], of_mesh: &[Stanza], keep: Keep) -> Option<Wall> {
+/// A stanza's first backup and one that ends a gap are not routine. Otherwise a few changes of the backup owner would expire all older
+/// backups.
+fn routine_retention_start(
+    contents: &[StanzaContents],
+    of_mesh: &[Stanza],
+    keep: Keep,
+) -> Option<Wall> {
     let stanzas = contents.iter().filter(|it| of_mesh.contains(&it.stanza));
     let later = stanzas.flat_map(|it| full_backups(it).skip(1));
     let routine = later.filter(|it| it.gap_since.is_none());
@@ -100,7 +105,7 @@ fn routine_from(contents: &[StanzaContents], of_mesh: &[Stanza], keep: Keep) -> 
 }
 
 /// How many full backups a stanza needs to restore every moment since `from`.
-fn full_count(contents: &StanzaContents, from: Option<Wall>, keep: Keep) -> usize {
+fn full_backups_to_keep(contents: &StanzaContents, from: Option<Wall>, keep: Keep) -> usize {
     let later = full_backups(contents).filter(|it| Some(it.stopped_at) > from);
     (later.count() + 1).max(keep.full.into())
 }
@@ -115,14 +120,14 @@ pub(super) async fn expire_stanzas(
     former: &[Stanza],
 ) -> Result<(), BackupError> {
     let keep = node.settings.backup.keep;
-    let routine = routine_from(
+    let routine = routine_retention_start(
         contents,
         &[former, std::slice::from_ref(own)].concat(),
         keep,
     );
     let count = |stanza| {
         let counted = find_stanza(contents, stanza).filter(|_| keep.days.is_none());
-        counted.map(|it| full_count(it, routine, keep))
+        counted.map(|it| full_backups_to_keep(it, routine, keep))
     };
     let mut from = kept_from(contents, own, keep, node.clocks.wall());
     if keep.days.is_none() {
@@ -226,8 +231,8 @@ mod tests {
             differential: None,
         };
         let kept = |all: &[StanzaContents]| {
-            let from = routine_from(all, &[stanza(1), stanza(2)], keep);
-            full_count(&all[0], from, keep)
+            let from = routine_retention_start(all, &[stanza(1), stanza(2)], keep);
+            full_backups_to_keep(&all[0], from, keep)
         };
         assert_eq!(kept(&[contents(1, &[7, 14, 21])]), 2);
         // The second node takes over on day 15, and the first again on days 16 and 17.

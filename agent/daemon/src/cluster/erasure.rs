@@ -1,4 +1,4 @@
-//! Deletes the mesh's secrets from a node that has left or was removed. A rotation doesn't end the root's key, the join tokens, the
+//! Deletes the mesh's secrets from a node that has left or was removed. A rotation doesn't invalidate the root's key, the join tokens, the
 //! balancers' key or the backups' secrets.
 //!
 //! Must not touch the operator's files in /etc/pgaa. The backup task deletes its own files, after it has archived the last WAL.
@@ -63,7 +63,7 @@ fn erase_settings(node: &ClusterContext) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The database has the settings and the encrypted root for a restored mesh.
+/// The database stores the settings and the encrypted root, so that a restored mesh inherits them.
 async fn erase_inheritance(node: &ClusterContext) -> anyhow::Result<()> {
     if !node.settings.policy.is_witness && *node.server.migrated() {
         let nothing = serde_json::to_string(&Inheritance::default())?;

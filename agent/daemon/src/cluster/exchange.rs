@@ -41,7 +41,8 @@ pub async fn run(node: Arc<ClusterContext>, mut hints: mpsc::Receiver<NodeId>) {
     let mut periodic = node.clocks.ticker(PERIOD);
     // The first tick is due at once: after a start everybody is asked.
     let mut running: JoinSet<((NodeId, SocketAddr), bool)> = JoinSet::new();
-    // Each target has one exchange at a time, so a slow one gets several changes together. True if another one must follow.
+    // Each target has one exchange at a time, so a slow target gets several changes in one. The value is true if another exchange must
+    // follow.
     let mut in_flight: BTreeMap<(NodeId, SocketAddr), bool> = BTreeMap::new();
     let mut failures: BTreeMap<NodeId, u32> = BTreeMap::new();
     let mut first = true;
@@ -137,8 +138,8 @@ fn exchange_at_seeds(node: &ClusterContext) -> Vec<(NodeId, SocketAddr)> {
     pairs.collect()
 }
 
-/// A removed node may have removed this one too, and only says so when it is called. Gossip never sees it after a rotation. So the seeds that no
-/// member has are tried for each that has called, and for a random one.
+/// The removed nodes to call. Such a node may have removed this one too, and says so only when called. After a rotation, gossip no longer
+/// finds it. So each seed that is no member's address is tried, for every removed node that has called and for a random one.
 fn removed_nodes(node: &ClusterContext) -> Vec<(NodeId, SocketAddr)> {
     let mut removed = node.formation.take_removed_callers();
     if node.cluster.split_reason().is_some() {
@@ -180,7 +181,7 @@ pub async fn exchange_rosters(
     };
     let have = roster.versions();
     let mut offer = roster_subset(&roster, &BTreeSet::from([node.id()]));
-    // Only the refusal of a removed node counts, and it gets none of the settings' secrets.
+    // A removed node is called only to see whether it refuses this one, so it must not get the settings' secrets.
     let is_removed = roster.tombstones.contains_key(&peer);
     if is_removed {
         offer.config = MeshConfig::default();

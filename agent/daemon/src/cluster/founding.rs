@@ -42,7 +42,7 @@ const RESOLVE_PERIOD_OF_A_MEMBER: Duration = Duration::from_secs(60);
 /// The interval between two attempts to enrol.
 const ENROL_PAUSE: Duration = Duration::from_millis(100);
 
-/// The same interval while the mesh has no vacancy.
+/// The interval between two attempts to enrol while the mesh has no vacancy.
 const VACANCY_PAUSE: Duration = Duration::from_secs(2);
 
 type Reply = (
@@ -322,7 +322,7 @@ fn restored_authority(node: &AgentState) -> anyhow::Result<Option<Authority>> {
         .ok())
 }
 
-/// Gives the token of the token file its terms. It admits the founding members, machines that take the place of
+/// Sets the limits of the token in the token file. That token admits the founding members, machines that take the place of
 /// missing ones, and others only where the configuration says so.
 fn expect_founders(node: &ClusterContext, decree: &Decree) -> anyhow::Result<()> {
     let (now, late_joins) = (node.clocks.now(), node.settings.late_joins);
@@ -356,7 +356,7 @@ async fn enrol_with_member(
             Err(error) => {
                 match refusal_code(&error) {
                     Some(NO_SERVER) => node.formation.founding().note_stranded(*member),
-                    // The next member may not know yet of a machine that this one has just admitted.
+                    // Ask no other member: it may not know yet of a machine that this member has just admitted.
                     Some(NO_VACANCY) => return Err(error),
                     _ => info!("{address} did not enrol this node: {error:#}"),
                 }

@@ -107,7 +107,7 @@ fn has_same_root(node: &AgentState, ca_der: &[u8]) -> bool {
     own.is_some() && own == Authority::root_key(ca_der)
 }
 
-/// Gets the keys with the join token, if they were changed before the members knew this new node.
+/// Enrols again with the join token, to get keys that were rotated before the members knew of this new node.
 pub(super) async fn enrol_again(node: &ClusterContext, address: SocketAddr) -> anyhow::Result<()> {
     let hello = node.hello().context("the database is not prepared yet")?;
     let enrolled = super::founding::enrol_with(node, address, &hello).await?;

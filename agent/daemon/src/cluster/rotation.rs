@@ -31,12 +31,12 @@ const PATIENCE: Duration = Duration::from_secs(7 * 86_400);
 const PATIENCE_AFTER_REMOVAL: LongTimer = LongTimer::seconds(600, 60);
 
 /// What the member that rotates knows of the others.
-struct Situation {
-    has_removed: bool,
-    /// Is no member that answers joining, and have they all one version?
-    is_calm: bool,
+struct MeshCondition {
+    has_removed_since_rotation: bool,
+    /// Do all reachable members run the same version, with none of them joining?
+    is_stable: bool,
     /// Are all members ready, and do they answer?
-    is_whole: bool,
+    are_all_ready: bool,
 }
 
 /// Runs until the task is dropped.
@@ -48,14 +48,16 @@ pub async fn run(node: Arc<ClusterContext>) {
     let mut removed_at = None;
     loop {
         node.clocks.pulse(PERIOD).await;
-        let Some(situation) = observe(&node) else {
+        let Some(condition) = observe(&node) else {
             continue;
         };
         let now = node.clocks.mono();
-        removed_at = removed_at.or(Some(now)).filter(|_| situation.has_removed);
+        removed_at = removed_at
+            .or(Some(now))
+            .filter(|_| condition.has_removed_since_rotation);
         let follows_removal = removed_at
-            .is_some_and(|at| situation.is_calm || now.since(at) >= PATIENCE_AFTER_REMOVAL.get());
-        let rotated = match is_scheduled(&node, situation.is_calm && situation.is_whole) {
+            .is_some_and(|at| condition.is_stable || now.since(at) >= PATIENCE_AFTER_REMOVAL.get());
+        let rotated = match are_keys_due(&node, condition.is_stable && condition.are_all_ready) {
             Ok(false) if !follows_removal => continue,
             Err(error) if !follows_removal => Err(error.context("their age is unknown")),
             Ok(_) | Err(_) => rotate_keys(&node, routine).await,
@@ -71,7 +73,7 @@ pub async fn run(node: Arc<ClusterContext>) {
 }
 
 /// `None` unless this node is the first ready server that answers, and can rotate the keys now.
-fn observe(node: &ClusterContext) -> Option<Situation> {
+fn observe(node: &ClusterContext) -> Option<MeshCondition> {
     // An organisation replaces its CA itself.
     node.trust
         .with_authority(Authority::is_own)
@@ -92,11 +94,11 @@ fn observe(node: &ClusterContext) -> Option<Situation> {
             .as_ref()
             .is_none_or(|it| Some(it.ca) == authority);
         (first.node == node.id() && is_current && is_majority(votes, voters.len())).then(|| {
-            Situation {
-                has_removed: roster.has_removed_since_rotation(),
-                is_calm: versions.len() == 1
+            MeshCondition {
+                has_removed_since_rotation: roster.has_removed_since_rotation(),
+                is_stable: versions.len() == 1
                     && answering().all(|it| it.state != NodeState::Joining),
-                is_whole: answering().filter(is_ready).count() == roster.everyone().len(),
+                are_all_ready: answering().filter(is_ready).count() == roster.everyone().len(),
             }
         })
     };
@@ -104,7 +106,7 @@ fn observe(node: &ClusterContext) -> Option<Situation> {
 }
 
 /// Are the keys older than `security.rotate_keys_d` allows?
-fn is_scheduled(node: &ClusterContext, is_convenient: bool) -> anyhow::Result<bool> {
+fn are_keys_due(node: &ClusterContext, is_convenient: bool) -> anyhow::Result<bool> {
     let made = node.trust.with_authority(Authority::made_at);
     let Some((every, made)) = node.settings.rotate_keys.zip(made) else {
         return Ok(false);

@@ -1,6 +1,6 @@
 //! Admits a machine with the user-data's token only while the mesh lacks a node.
 //!
-//! Must not count the places: `pgaa_core::cluster::vacancy` does.
+//! Must not count the vacancies: `pgaa_core::cluster::vacancy` does.
 
 use super::clones::run_at;
 use crate::state::context::ClusterContext;
@@ -29,7 +29,7 @@ pub async fn reserve_place(
     token: &TokenId,
 ) -> Result<(), Refusal> {
     let is_member = roster.everyone().contains(&hello.node);
-    let needs_vacancy = !is_member && node.trust.tokens.is_uncounted(token);
+    let needs_vacancy = !is_member && node.trust.tokens.only_fills_vacancies(token);
     let wanted = needs_vacancy.then(|| wanted_size(&node.settings));
     let mut present = match wanted {
         Some(_) => present_members(node, roster).await,
@@ -60,7 +60,7 @@ fn wanted_size(settings: &Settings) -> WantedSize {
     }
 }
 
-/// The members that answer or may be restarting, this node among them. A silent one is asked once more.
+/// The members that answer or may be restarting, this node among them. A silent member is called once more before it counts as missing.
 async fn present_members(node: &ClusterContext, roster: &Roster) -> BTreeSet<NodeId> {
     let now = node.clocks.mono();
     let reach = node.cluster.reach(now);

@@ -105,7 +105,8 @@ fn seed_scripts(node: &AgentState) -> BTreeMap<String, String> {
 
 /// Returns a configuration file for a load balancer.
 ///
-/// For user-data, the result's JSON has the `version` of the settings that the agents have yet to apply. Any file can have a `warning`.
+/// For user-data, the result's JSON has the `version` of the settings that the agents have yet to apply. For any file, it can have a
+/// `warning`.
 pub(super) async fn describe_balancer(
     node: &Arc<ConfigContext>,
     file: BalancerFile,

@@ -157,7 +157,8 @@ async fn check_writes(
     Ok(notes)
 }
 
-/// Refuses settings in which a role belongs to two homes. Returns a note for each site without a server and each missing role, because its name may be misspelt.
+/// Refuses settings in which a role belongs to two homes. Returns a note for each site without a server and for each missing role, because
+/// those names may be misspelt.
 async fn check_site_roles(
     node: &ConfigContext,
     roster: &Roster,

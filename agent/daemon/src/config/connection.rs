@@ -20,18 +20,18 @@ pub(super) fn root_certificate(node: &ClusterContext) -> anyhow::Result<String> 
     ))
 }
 
-/// What all connection strings say.
-struct Target<'a> {
+/// The values that all connection strings share.
+struct ConnectionTarget<'a> {
     /// The servers, each with its port, and separated by commas.
     hosts: &'a str,
-    /// For the drivers that take no list.
+    /// The host for drivers that accept only one.
     single_host: &'a str,
     role: Option<&'a str>,
     database: &'a str,
     root_file: &'a str,
 }
 
-impl Target<'_> {
+impl ConnectionTarget<'_> {
     /// Each driver gets only parameters that it knows: some send the others to the server, which refuses the login.
     fn strings(&self) -> [(&'static str, String); 7] {
         let (hosts, database) = (self.hosts, percent_encode(self.database));
@@ -87,7 +87,7 @@ pub(super) fn describe_connection(node: &ClusterContext) -> anyhow::Result<ActOu
     let settings = &node.settings;
     let file = format!("{}-root.crt", roster.decree.cluster_name);
     let proxy = settings.network.names.first().or(hosts.first());
-    let target = Target {
+    let target = ConnectionTarget {
         hosts: &hosts.join(","),
         single_host: proxy.map_or("", String::as_str),
         role: settings.postgres.owner.as_deref(),
@@ -127,7 +127,7 @@ mod tests {
 
     #[test]
     fn each_driver_checks_the_server_and_gets_only_what_it_knows() {
-        let target = Target {
+        let target = ConnectionTarget {
             hosts: "10.0.0.1:5432,10.0.0.2:5432",
             single_host: "db.example.org",
             role: Some("a@b"),

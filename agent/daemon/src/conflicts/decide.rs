@@ -39,7 +39,7 @@ pub async fn run(node: Arc<ConflictsContext>) {
     }
 }
 
-/// `is_cleared`: was all removed that another policy has left?
+/// `is_cleared` records that the undecided conflicts of an earlier policy have been removed.
 async fn run_once(node: &Arc<ConflictsContext>, is_cleared: &mut bool) -> anyhow::Result<()> {
     let policy = node.settings.policy.conflict_resolution;
     if !*is_cleared {

@@ -7,7 +7,7 @@ use log::{debug, info};
 use pgaa_base::durable;
 use pgaa_core::cluster::lifecycle::Stage;
 use pgaa_core::cluster::roster::Roster;
-use pgaa_core::join::{EXPIRING, UNSENT};
+use pgaa_core::join::{EXPIRING_SUFFIX, UNSENT};
 use pgaa_core::text::count_noun;
 use pgaa_network::control::ActOutcome;
 use pgaa_postgres::{Expired, Expiry};
@@ -58,19 +58,22 @@ async fn expire_history(node: &ConflictsContext) -> anyhow::Result<Expired> {
     Ok(node.postgres.conflicts.expire(expiry).await?)
 }
 
-/// Warns of the files that will soon be too old, and deletes those whose warning has run out.
+/// Marks the files that expire soon, so that `status` warns of them, and deletes those whose warning period is over.
 async fn expire_files(node: &ConflictsContext) -> anyhow::Result<()> {
     let (age, paths) = (node.settings.history, &node.settings.paths);
     let notice = WARNING.min(age);
     let mut due = expirable_files(node, time_before(node, age.saturating_sub(notice)), false)?;
-    let is_needed = needs_exports(node)? || node.cluster.lifecycle().quarantined.is_some();
+    let is_needed = must_keep_exports(node)? || node.cluster.lifecycle().quarantined.is_some();
     if is_needed || !due.is_empty() && node.postgres.conflicts.awaits_decision().await? {
         due.clear();
     }
     for directory in [paths.exports_dir(), paths.skipped_dir()] {
         let run_out = old_files(&directory, time_before(node, notice))?;
         for warning in old_files(&directory, i64::MAX)? {
-            let Some(file) = warning.to_str().and_then(|it| it.strip_suffix(EXPIRING)) else {
+            let Some(file) = warning
+                .to_str()
+                .and_then(|it| it.strip_suffix(EXPIRING_SUFFIX))
+            else {
                 continue;
             };
             let is_due = due.extract_if(.., |it| it == Path::new(file)).count() > 0;
@@ -84,14 +87,14 @@ async fn expire_files(node: &ConflictsContext) -> anyhow::Result<()> {
         }
     }
     for file in due {
-        let warning = format!("{}{EXPIRING}", file.display());
+        let warning = format!("{}{EXPIRING_SUFFIX}", file.display());
         fs::write(&warning, "").with_context(|| format!("{warning} can't be written"))?;
     }
     Ok(())
 }
 
-/// A dump belongs to a list of unsent changes, which waits for a person. A resynchronisation may yet need it.
-fn needs_exports(node: &ConflictsContext) -> anyhow::Result<bool> {
+/// Must the dumps be kept? A list of unsent changes that waits for a person needs its dump, and so may a resynchronisation.
+fn must_keep_exports(node: &ConflictsContext) -> anyhow::Result<bool> {
     let lifecycle = node.cluster.lifecycle();
     let files = old_files(&node.settings.paths.exports_dir(), i64::MAX)?;
     Ok(lifecycle.stage != Stage::Ready
@@ -108,7 +111,7 @@ fn expirable_files(
 ) -> anyhow::Result<Vec<PathBuf>> {
     let paths = &node.settings.paths;
     let mut files = old_files(&paths.skipped_dir(), before_s)?;
-    files.retain(|file| !file.to_string_lossy().ends_with(EXPIRING));
+    files.retain(|file| !file.to_string_lossy().ends_with(EXPIRING_SUFFIX));
     // An administrator may have put other files beside them.
     let is_export = |file: &PathBuf| {
         let name = file.file_name().unwrap_or_default().to_string_lossy();
@@ -121,7 +124,7 @@ fn expirable_files(
     Ok(files)
 }
 
-/// The Unix time so long ago.
+/// The Unix time `age` ago, in seconds.
 fn time_before(node: &ConflictsContext, age: Duration) -> i64 {
     (node.clocks.wall().0 / 1000).saturating_sub_unsigned(age.as_secs())
 }
@@ -143,7 +146,7 @@ pub async fn purge_history(
             dry_run,
         })
         .await?;
-    let keeps_exports = needs_exports(node)?;
+    let keeps_exports = must_keep_exports(node)?;
     let files = expirable_files(node, time_before(node, age), keeps_exports)?;
     let verb = if dry_run { "would remove" } else { "removed" };
     let Expired {

@@ -17,7 +17,8 @@ use toml_edit::{Array, DocumentMut, value};
 /// The official image's volume is this directory, or its parent from PostgreSQL 18 on.
 const VOLUME: &str = "/var/lib/postgresql/data";
 
-/// Roles can log in from these, with TLS, unless `postgres.clients` is set: RFC 1918, 6598 and 4193. The chart and Compose's proxy have the same list.
+/// The private networks of RFC 1918, 6598 and 4193. Roles can log in from them with TLS, unless `postgres.clients` is set. The chart and
+/// Compose's proxy have the same list.
 const PRIVATE_NETWORKS: [&str; 5] = [
     "10.0.0.0/8",
     "172.16.0.0/12",

@@ -179,7 +179,7 @@ pub async fn before_stop(node: &Arc<FailoverContext>) -> ActOutcome {
     let (_turn, drained) = super::turns::await_turn(node).await;
     let drained = match drained {
         Some(drained) => {
-            // Applications that name the nodes may have connected again.
+            // Applications that connect to the nodes directly may have reconnected since the early drain.
             let _one_at_a_time = node.failover.lock_drain().await;
             hand_over(node, REASON).await;
             drained

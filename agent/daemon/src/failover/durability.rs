@@ -241,7 +241,7 @@ impl DurabilityKeeper {
             .differs_since
             .filter(|since| now.since(*since) > RELOAD_MAX)
             .map(|_| waits.standbys.clone());
-        // The default copy yields to an operator's own standbys.
+        // An operator's own synchronous standbys override the default copy in the same site.
         let has_yielded = self.policy.wants_local_copy && overridden.is_some();
         if self.policy.copies < 2 || has_yielded || !takes_writes(&self.node) {
             self.short = None;

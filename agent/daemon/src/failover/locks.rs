@@ -1,4 +1,4 @@
-//! Keeps the server's lock worker running, and reports the row locks. They work without the agent.
+//! Keeps the server's lock worker running, and reports the row locks. The locks work without the agent.
 
 use crate::state::context::FailoverContext;
 use crate::state::periodic::Job;

@@ -6,6 +6,7 @@ pub mod durability;
 pub mod flow;
 pub mod home;
 pub mod jobs;
+pub mod knock;
 pub mod lease;
 pub mod locks;
 pub mod pings;

@@ -1,5 +1,6 @@
 //! Fills the table of `pgaa_core::failover::sickness`: probes this node's server and those of the members.
 
+use super::knock::knock;
 use crate::local::providers;
 use crate::state::context::FailoverContext;
 use log::{debug, info, trace};
@@ -14,10 +15,8 @@ use pgaa_core::ids::NodeId;
 use pgaa_core::observed::ProbedPeers;
 use pgaa_postgres::{HomeConnection, Source, SourceError, WireError};
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::TcpStream;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::timeout;
 
@@ -29,8 +28,8 @@ const NEIGHBOURS: usize = 2;
 pub const ANSWER_MAX: Duration = Duration::from_secs(10);
 const FLUSH_MAX: Duration = Duration::from_secs(60);
 
-/// How long a kernel may take to accept a connection, beyond two round trips. Linux repeats a lost first packet after a second.
-const ACCEPT_MAX: Duration = Duration::from_millis(500);
+/// A login to an overloaded server may take this long. A knock finds an unreachable one much sooner.
+pub const LOGIN_MAX: Duration = Duration::from_secs(60);
 
 /// With less room no table can grow.
 const FREE_BYTES_MIN: u64 = 1 << 20;
@@ -110,6 +109,7 @@ fn targets(roster: &Roster, me: NodeId, watched: &BTreeSet<NodeId>) -> BTreeSet<
 
 async fn probe_repeatedly(node: Arc<FailoverContext>, member: NodeId) {
     let (health, mut connection) = (&node.failover.health, None);
+    let mut answer_max = ANSWER_MAX;
     loop {
         let (step, mut steps) = tokio::sync::watch::channel(Sickness::Silent);
         let on_step = |next| {
@@ -117,7 +117,7 @@ async fn probe_repeatedly(node: Arc<FailoverContext>, member: NodeId) {
             health.lock().note_step(member, next, node.clocks.mono());
         };
         let expiry = async {
-            if timeout(ANSWER_MAX, steps.wait_for(|it| *it == Sickness::Disk))
+            if timeout(answer_max, steps.wait_for(|it| *it == Sickness::Disk))
                 .await
                 .is_ok()
             {
@@ -126,12 +126,18 @@ async fn probe_repeatedly(node: Arc<FailoverContext>, member: NodeId) {
         };
         let outcome = tokio::select! {
             outcome = probe(&node, member, connection.take(), on_step) => outcome,
-            () = expiry => continue,
+            () = expiry => {
+                // Each new attempt adds a login to a server that may only be overloaded.
+                if *step.borrow() == Sickness::Silent {
+                    answer_max = LOGIN_MAX.min(answer_max * 2);
+                }
+                continue;
+            }
             () = await_unreachable(&node, member) => continue,
         };
         match outcome {
             Ok((kept, sample)) => {
-                connection = Some(kept);
+                (connection, answer_max) = (Some(kept), ANSWER_MAX);
                 trace!("the probe of {member}: {sample:?}");
                 health
                     .lock()
@@ -152,7 +158,7 @@ async fn probe_repeatedly(node: Arc<FailoverContext>, member: NodeId) {
             Err(error) => {
                 debug!("the probe of {member} failed: {error:#}");
                 health.lock().note_error(member);
-                // A server logs each statement that it refuses.
+                // A server logs each statement that it refuses, so probe it less often then.
                 let has_refused = *step.borrow() == Sickness::Disk;
                 tokio::time::sleep(if has_refused { FLUSH_MAX / 4 } else { PERIOD }).await;
             }
@@ -162,31 +168,11 @@ async fn probe_repeatedly(node: Arc<FailoverContext>, member: NodeId) {
 }
 
 /// Returns when the member's machine doesn't answer while a probe waits.
-async fn await_unreachable(node: &FailoverContext, member: NodeId) {
+async fn await_unreachable(node: &Arc<FailoverContext>, member: NodeId) {
     loop {
         tokio::time::sleep(PERIOD).await;
         if member != node.id() && knock(node, member).await.is_none() {
             return;
-        }
-    }
-}
-
-/// Is the member's PostgreSQL port open? `None` if its kernel doesn't answer, which it does whatever the server and the disk do.
-/// One lost packet counts, because TCP's backoff after a short partition would look like a stall.
-pub async fn knock(node: &FailoverContext, member: NodeId) -> Option<bool> {
-    let address = |roster: &Roster| Some(roster.records.get(&member)?.endpoints.postgres);
-    let address = node.cluster.with_roster(address)??;
-    let round_trip = node
-        .failover
-        .answers
-        .round_trip(node.clocks.mono(), FLUSH_MAX);
-    let time_limit = ACCEPT_MAX + round_trip.unwrap_or_default() * 2;
-    match timeout(time_limit, TcpStream::connect(address)).await {
-        Ok(Ok(_)) => Some(true),
-        Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => Some(false),
-        Ok(Err(_)) | Err(_) => {
-            node.failover.health.lock().note_unreachable(member);
-            None
         }
     }
 }
@@ -204,7 +190,10 @@ async fn probe(
             let local = node.postgres.replication.local_conninfo()?;
             HomeConnection::open(&Source::new(&node.settings, local.clone(), local)).await?
         }
-        None => HomeConnection::open(&providers::member_server(node, member)?).await?,
+        None => {
+            let server = providers::member_server(node, member)?;
+            HomeConnection::open(&server.with_login_timeout(LOGIN_MAX)).await?
+        }
     };
     let was_late = node.failover.health.lock().was_late_recently(member);
     let sample = connection.probe(was_late, on_step).await?;

@@ -1,6 +1,7 @@
 //! Delays systemd's stop of the local server while another member stops, restarts or catches up.
 //!
-//! A cloud may cut the power long before that wait ends. So the applications move at its start, if another server can take them.
+//! A cloud may cut the power long before that wait ends. So the node is drained when the wait begins, if another server can take its
+//! applications.
 
 use super::drain::{Drained, drain_node};
 use crate::state::context::FailoverContext;
@@ -26,7 +27,7 @@ const LAG_MAX: Duration = Duration::from_secs(2);
 
 const PERIOD: Duration = Duration::from_millis(500);
 
-/// The reason of a drain that precedes the turn.
+/// The reason given for a drain while the node still waits for its turn to stop.
 const AWAITS_TURN: &str = "PostgreSQL stops soon";
 
 /// While this exists, other members wait.
@@ -39,7 +40,7 @@ impl Drop for Turn {
     }
 }
 
-/// Returns when this node need not wait for any other member, or after [`WAIT_MAX`]. It may be drained by then.
+/// Returns when this node need not wait for any other member, or after [`WAIT_MAX`]. The node may have been drained by then.
 pub async fn await_turn(node: &Arc<FailoverContext>) -> (Turn, Option<Drained>) {
     let (ticket, turn) = (node.failover.turns.lock().enqueue(), Turn(Arc::clone(node)));
     let (begun, mut named, mut drained) = (node.clocks.mono(), None, None);
@@ -79,14 +80,14 @@ fn has_ready_server(report: &StatusReport, among: &[NodeId]) -> bool {
 
 /// The members that were heard recently.
 #[derive(Default)]
-struct Answers {
-    /// This node waits for these.
+struct StopOrder {
+    /// The members that this node must wait for.
     blocking: Vec<NodeId>,
-    /// These stop after this node, or not at all.
+    /// The members that stop after this node, or not at all.
     staying: Vec<NodeId>,
 }
 
-async fn ask_members(node: &FailoverContext, ticket: u64) -> Answers {
+async fn ask_members(node: &FailoverContext, ticket: u64) -> StopOrder {
     let heard = node
         .failover
         .answers
@@ -99,7 +100,7 @@ async fn ask_members(node: &FailoverContext, ticket: u64) -> Answers {
             .map(|(it, at)| node.peers.must_wait(*it, *at, ticket)),
     )
     .await;
-    let mut answers = Answers::default();
+    let mut answers = StopOrder::default();
     for ((member, _), answer) in members.iter().zip(replies) {
         match answer {
             Ok(false) | Err(PeerError::Outdated(_)) => answers.staying.push(*member),

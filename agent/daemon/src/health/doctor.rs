@@ -77,7 +77,7 @@ pub async fn run_checkup(node: &HealthContext) -> anyhow::Result<ActOutcome> {
             .home
             .check_roles(
                 &node.settings.writes,
-                &lock_tables(node, &report.members).await,
+                &tables_with_lock_requests(node, &report.members).await,
             )
             .await?,
         durability,
@@ -92,8 +92,8 @@ pub async fn run_checkup(node: &HealthContext) -> anyhow::Result<ActOutcome> {
     Ok(ActOutcome::done("").with_json(serde_json::to_value(checkup)?))
 }
 
-/// Leaves out the servers that don't answer, which another check names.
-async fn lock_tables(node: &HealthContext, members: &[MemberReport]) -> Vec<String> {
+/// For each server, the tables in which it has requested locks. Skips servers that don't answer: another check reports them.
+async fn tables_with_lock_requests(node: &HealthContext, members: &[MemberReport]) -> Vec<String> {
     let asked = members
         .iter()
         .filter(|_| node.settings.writes.has_site_lease());
@@ -103,7 +103,7 @@ async fn lock_tables(node: &HealthContext, members: &[MemberReport]) -> Vec<Stri
         } else {
             providers::member_server(node, member.node)
         };
-        timeout(ANSWER_MAX, server.ok()?.lock_tables())
+        timeout(ANSWER_MAX, server.ok()?.tables_with_lock_requests())
             .await
             .ok()?
             .ok()

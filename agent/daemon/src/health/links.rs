@@ -2,7 +2,8 @@
 //!
 //! Gossip can't tell this: it reaches a member through others, and doesn't use PostgreSQL's port.
 
-use crate::failover::sickness::{ANSWER_MAX, health_of, knock};
+use crate::failover::knock::knock;
+use crate::failover::sickness::{ANSWER_MAX, LOGIN_MAX, health_of};
 use crate::local::providers;
 use crate::state::context::HealthContext;
 use futures_util::future::join_all;
@@ -12,6 +13,7 @@ use pgaa_core::observed::{Link, PostgresFacts, Route, SubscriptionFacts};
 use pgaa_core::replication::stall::{SenderObservation, observation_interval};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 struct Target {
@@ -20,21 +22,28 @@ struct Target {
     slot: Option<String>,
 }
 
+/// Asks a provider whether its slot for this node is free. It outlasts a round, because an abandoned login would only add to an overload.
+type Question = JoinHandle<bool>;
+
 /// Runs until the agent stops.
 pub async fn run(node: Arc<HealthContext>) {
     let mut reports = node.watch_status();
+    let mut questions = BTreeMap::<NodeId, Question>::new();
     while reports.changed().await.is_ok() {
         let found = node.server.last_facts().and_then(|facts| {
             node.cluster
                 .with_roster(|roster| probe_targets(roster, &facts))
         });
         let targets = found.unwrap_or_default();
-        let probed = join_all(targets.iter().map(|target| probe_link(&node, target))).await;
-        let links: BTreeMap<NodeId, Link> = targets
+        let mut earlier = std::mem::take(&mut questions);
+        let probes = targets
             .iter()
-            .zip(probed)
-            .filter_map(|(target, link)| Some((target.node, link?)))
-            .collect();
+            .map(|target| probe_link(&node, target, earlier.remove(&target.node)));
+        let mut links = BTreeMap::new();
+        for (target, (link, question)) in targets.iter().zip(join_all(probes).await) {
+            links.extend(link.map(|it| (target.node, it)));
+            questions.extend(question.map(|it| (target.node, it)));
+        }
         if std::mem::replace(&mut *node.health.links.lock(), links.clone()) != links {
             node.cluster.changed.notify_one();
         }
@@ -74,18 +83,34 @@ fn probe_targets(roster: &Roster, facts: &PostgresFacts) -> Vec<Target> {
         .collect()
 }
 
-async fn probe_link(node: &HealthContext, target: &Target) -> Option<Link> {
+/// Also returns the question if it is still open.
+async fn probe_link(
+    node: &HealthContext,
+    target: &Target,
+    earlier: Option<Question>,
+) -> (Option<Link>, Option<Question>) {
     // The kernel of a stalled server would still accept the connection.
     let failover = &node.for_failover;
     if !health_of(failover, target.node).commits()
         || knock(failover, target.node).await != Some(true)
     {
-        return Some(Link::Broken);
+        return (Some(Link::Broken), None);
     }
-    let (slot, server) = (
-        target.slot.as_ref()?,
-        providers::member_server(node, target.node).ok()?,
-    );
-    let sender = timeout(ANSWER_MAX, server.sender(slot)).await;
-    (sender == Ok(SenderObservation::Answered(None))).then_some(Link::Free)
+    let Some(mut question) = earlier.or_else(|| ask(node, target)) else {
+        return (None, None);
+    };
+    match timeout(ANSWER_MAX, &mut question).await {
+        Ok(is_free) => (is_free.is_ok_and(|it| it).then_some(Link::Free), None),
+        Err(_) => (None, Some(question)),
+    }
+}
+
+fn ask(node: &HealthContext, target: &Target) -> Option<Question> {
+    let slot = target.slot.clone()?;
+    let server = providers::member_server(node, target.node).ok()?;
+    Some(tokio::spawn(async move {
+        let server = server.with_login_timeout(LOGIN_MAX);
+        let sender = timeout(LOGIN_MAX + ANSWER_MAX, server.sender(&slot)).await;
+        sender == Ok(SenderObservation::Answered(None))
+    }))
 }

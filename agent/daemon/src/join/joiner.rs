@@ -32,7 +32,7 @@ fn call_error(error: &PeerError) -> CallError {
         return CallError::Unreachable(error.to_string());
     };
     match refusal.code.as_str() {
-        // "unproven" lasts for a moment during a rotation of the keys.
+        // During a rotation of the keys, a member can briefly refuse with "unproven".
         "later" | "late" | "unproven" => CallError::Slow(refusal.to_string()),
         "fenced" => CallError::Expired(refusal.to_string()),
         _ => CallError::Refused(refusal.to_string()),

@@ -11,7 +11,7 @@ use pgaa_core::cluster::lifecycle::Stage;
 use pgaa_core::cluster::record::JoinPhase;
 use pgaa_core::cluster::roster::Roster;
 use pgaa_core::ids::{DataEpoch, Lsn, NodeId, pglogical_node_name, subscription_name};
-use pgaa_core::join::{EXPIRING, ExportDisk, UNSENT};
+use pgaa_core::join::{EXPIRING_SUFFIX, ExportDisk, UNSENT};
 use pgaa_postgres::Gate;
 use std::fs::File;
 use std::os::unix::fs::MetadataExt;
@@ -114,14 +114,14 @@ async fn slot_of(node: &AgentState, member: (NodeId, DataEpoch)) -> anyhow::Resu
         .await?)
 }
 
-/// The exports that nobody has removed yet, and the warnings of those and of skipped transactions that expire.
+/// The exports that nobody has removed yet, and the marker files of exports and skipped transactions that expire soon.
 #[must_use]
 pub fn list_exports(node: &AgentState) -> Vec<String> {
     let paths = &node.settings.paths;
     // Most nodes have neither directory.
     let directories = [paths.exports_dir(), paths.skipped_dir()].map(std::fs::read_dir);
     let entries = directories.into_iter().flatten().flatten().flatten();
-    let is_listed = |name: &String| match name.strip_suffix(EXPIRING) {
+    let is_listed = |name: &String| match name.strip_suffix(EXPIRING_SUFFIX) {
         Some(export) => Path::new(export).exists(),
         None => name.ends_with(".dump") || name.ends_with(UNSENT),
     };

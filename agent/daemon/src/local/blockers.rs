@@ -4,7 +4,7 @@ use crate::state::agent::AgentState;
 use pgaa_base::events::EventKind;
 use pgaa_postgres::LockHolder;
 
-/// Spares the mesh's own sessions. Returns whether it has ended any. `blocked` names what has waited.
+/// Terminates the `holders`, except the mesh's own sessions. Returns whether it has ended any. `blocked` names what has waited.
 pub async fn end_blockers(
     node: &AgentState,
     holders: &[&LockHolder],

@@ -4,6 +4,7 @@ use super::act::{self, Dsns};
 use super::blocked;
 use super::observation::{NodeObserver, Observation};
 use super::upgrade;
+use super::upgrade::MigratedDatabase;
 use crate::cluster::heartbeat;
 use crate::failover::home;
 use crate::local::server_conf::run_blocking;
@@ -11,6 +12,7 @@ use crate::state::agent::AgentState;
 use crate::state::context::DaemonContext;
 use crate::{clock, join};
 use log::{debug, error, warn};
+use parking_lot::Mutex;
 use pgaa_base::config::PostgresSettings;
 use pgaa_base::durable::DurableError;
 use pgaa_base::events::EventKind;
@@ -22,7 +24,7 @@ use pgaa_core::plan::check::check_plan;
 use pgaa_core::plan::memory::Memory;
 use pgaa_core::plan::{Plan, make_plan, roles, state_of};
 use pgaa_core::reconcile::idle::{IDLE_PERIOD, IdleTimer};
-use pgaa_core::reconcile::overload::ObservingTimes;
+use pgaa_core::reconcile::overload::ObservationDurations;
 use pgaa_core::reconcile::publish::{PublishedFacts, Publisher};
 use pgaa_core::reconcile::report::build_report;
 use pgaa_core::reconcile::{self, IDLE_INTERVAL, PlanOutcome};
@@ -64,19 +66,23 @@ pub struct Reconciler {
     distrust: Distrust,
     /// Has the schema been brought up to this agent's version since it started?
     migrated: bool,
-    /// Did the server have this agent's module then?
-    had_module: bool,
+    /// Survives the restart of the tasks after a change of the settings.
+    last_migrated: Arc<Mutex<Option<MigratedDatabase>>>,
     /// When roles were published and applied last.
     roles_carried: Option<Mono>,
     idle: IdleTimer,
     /// How long the last observations took.
-    observing_times: ObservingTimes,
+    observation_durations: ObservationDurations,
 }
 
 impl Reconciler {
     /// A loop that has not turned yet.
     #[must_use]
-    pub fn new(node: Arc<DaemonContext>, systemd: Systemd) -> Reconciler {
+    pub fn new(
+        node: Arc<DaemonContext>,
+        systemd: Systemd,
+        last_migrated: Arc<Mutex<Option<MigratedDatabase>>>,
+    ) -> Reconciler {
         let publisher = Publisher {
             node: node.id(),
             name: node.settings.node.name.clone(),
@@ -104,10 +110,10 @@ impl Reconciler {
             upgrade_failure: None,
             status_line: String::new(),
             migrated: false,
-            had_module: false,
+            last_migrated,
             roles_carried: None,
             idle: IdleTimer::default(),
-            observing_times: ObservingTimes::default(),
+            observation_durations: ObservationDurations::default(),
         }
     }
 
@@ -118,6 +124,13 @@ impl Reconciler {
             prepare_settings(&node).await;
         }
         pgaa_base::failpoint::reached("before_first_observation").await;
+        // After a restart for new settings, the database is already known. Migrating it now saves one observation of all its tables.
+        let known = *self.last_migrated.lock();
+        if let Some(known) = known
+            && node.postgres.observer.epoch().await == Some(known.epoch)
+        {
+            self.migrate(known).await;
+        }
         loop {
             let systemd = self.systemd.clone();
             let pause = tokio::select! {
@@ -126,9 +139,10 @@ impl Reconciler {
             };
             self.systemd.ready();
             self.systemd.watchdog();
-            // Each member's news wakes the loop. On an overloaded machine it must leave time for the work that it awaits.
+            // Every change of a member's record wakes the loop. The pause leaves an overloaded machine time for the work that the loop
+            // awaits.
             let woken = async {
-                sleep(self.observing_times.last().min(IDLE_INTERVAL)).await;
+                sleep(self.observation_durations.last().min(IDLE_INTERVAL)).await;
                 node.cluster.changed.notified().await;
             };
             tokio::select! {
@@ -160,9 +174,9 @@ impl Reconciler {
     async fn run_once(&mut self) -> Duration {
         let began = self.node.clocks.mono();
         let mut observation = self.observer.observe(&self.node).await;
-        self.observing_times
+        self.observation_durations
             .note(self.node.clocks.mono().since(began));
-        *self.node.server.poll_pause.lock() = self.observing_times.poll_pause();
+        *self.node.server.poll_pause.lock() = self.observation_durations.poll_pause();
         if blocked::keep_last_report(&self.node, &observation.observed) {
             return IDLE_INTERVAL;
         }
@@ -238,13 +252,24 @@ impl Reconciler {
     /// Migrates the database if that is due, and returns whether it has. A new agent may bring migrations and
     /// functions, so the database is prepared again once after each start, and when the server has loaded the module.
     async fn upgrade_if_due(&mut self, observation: &Observation) -> bool {
-        let node = Arc::clone(&self.node);
         let facts = observation.observed.postgres.known();
-        let has_module = facts.is_some_and(upgrade::has_module);
-        let due = !self.migrated || has_module && !self.had_module;
-        if !due || facts.is_none_or(|facts| facts.epoch.is_none()) {
+        let Some((facts, epoch)) = facts.and_then(|it| Some((it, it.epoch?))) else {
             return false;
-        }
+        };
+        let has_module = upgrade::has_module(facts);
+        let had_module = self.last_migrated.lock().is_some_and(|it| it.had_module);
+        let is_due = !self.migrated || has_module && !had_module;
+        is_due
+            && self
+                .migrate(MigratedDatabase {
+                    epoch,
+                    had_module: has_module,
+                })
+                .await
+    }
+
+    async fn migrate(&mut self, database: MigratedDatabase) -> bool {
+        let node = Arc::clone(&self.node);
         let done = upgrade::migrate_schema(&node).await;
         self.upgrade_failure = done
             .err()
@@ -253,7 +278,7 @@ impl Reconciler {
             warn!("{failure}");
             return false;
         }
-        (self.migrated, self.had_module) = (true, has_module);
+        (self.migrated, *self.last_migrated.lock()) = (true, Some(database));
         self.publisher.schema = postgres::newest_migration();
         node.server.set_migrated(true);
         true
@@ -465,7 +490,7 @@ fn next_version(node: &AgentState, floor: u64) -> Result<u64, DurableError> {
 
 /// The first passwords of the owner and of the sites' roles, as far as they can be read.
 fn first_passwords(settings: &PostgresSettings) -> Verifiers {
-    let mut passwords = Verifier::of_sites(settings).unwrap_or_else(|error| {
+    let mut passwords = Verifier::read_site_passwords(settings).unwrap_or_else(|error| {
         error!("the sites' roles get no passwords; set them with ALTER ROLE: {error}");
         Verifiers::new()
     });

@@ -12,6 +12,7 @@ use pgaa_core::cluster::lifecycle::Stage;
 use pgaa_core::cluster::record::NodeRecord;
 use pgaa_core::cluster::roster::Roster;
 use pgaa_core::cluster::versions::{Release, UPGRADE_PATHS};
+use pgaa_core::ids::DataEpoch;
 use pgaa_core::observed::PostgresFacts;
 use pgaa_network::peer::Peers;
 use pgaa_postgres::{self as postgres, Postgres, Setup, SqlError};
@@ -38,8 +39,8 @@ pub async fn refuse_other_versions(settings: &Settings, clocks: Clocks) -> anyho
     Ok(own.map_err(|error| Misconfigured(error.into()))?)
 }
 
-/// The members that answer, and run an outdated agent or server module. None once this version has run here: then the others
-/// have to follow.
+/// The members that answer, and run an outdated agent or server module. The list is empty once this version has run here, because then the
+/// others must upgrade.
 async fn outdated_members(
     settings: &Settings,
     setup: &Setup,
@@ -89,6 +90,14 @@ async fn running_release(peers: &Peers, roster: &Roster, member: &NodeRecord) ->
         theirs.record(node)?,
         peers.ping(node, address, 0).await.ok()?,
     )
+}
+
+/// The database that this process has migrated last.
+#[derive(Debug, Clone, Copy)]
+pub struct MigratedDatabase {
+    pub epoch: DataEpoch,
+    /// Did the server have this agent's module then?
+    pub had_module: bool,
 }
 
 /// Has the server loaded this agent's module?

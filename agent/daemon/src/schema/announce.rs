@@ -1,4 +1,4 @@
-//! Has a majority store each commit of a schema change before it happens: see `docs/design/schema-lease.md`.
+//! Announces each schema change to a majority before it commits: see `docs/design/schema-lease.md`.
 //!
 //! It runs beside the lease's keeper, which may be waiting for that very transaction.
 
@@ -17,7 +17,7 @@ use tokio::time::{sleep, timeout};
 /// The interval between two checks for a commit.
 const POLL: Duration = Duration::from_millis(20);
 
-/// A migration's next commit is likely within this time, so the server waits for it.
+/// A migration's next commit is likely within this time, so the query waits that long on the server.
 const NEXT_COMMIT: Duration = Duration::from_millis(100);
 
 /// How long the answers are awaited before the members are asked again.
@@ -53,7 +53,7 @@ pub(super) async fn announce_commits(
     }
 }
 
-/// Leaves the hint for the commit's error.
+/// Stores why no majority is reachable, as the hint of the error that the waiting commit may get.
 async fn explain_wait(node: &SchemaContext) -> anyhow::Result<()> {
     if let Some((obstacle, roster)) = missing_majority(node).zip(node.cluster.roster()) {
         let text = in_words(&obstacle, &roster);

@@ -8,9 +8,9 @@ use pgaa_postgres::LaneHolders;
 
 /// Remembers the members of the last run.
 #[derive(Default)]
-pub(super) struct Upkeep(LaneHolders);
+pub(super) struct BlockUpkeep(LaneHolders);
 
-impl Upkeep {
+impl BlockUpkeep {
     /// Does nothing unless the members have changed, or the server `may_have_changed`.
     pub(super) async fn run(
         &mut self,
@@ -24,7 +24,8 @@ impl Upkeep {
         }
         let before = std::mem::take(&mut self.0);
         node.postgres.ddl.share_sequences().await?;
-        // Each node's turn with the schema lease would delay a join, after which the lanes move again. Only a new member can't wait.
+        // Passing lanes takes the schema lease on each node, which would delay a join, and the lanes move again after that join. So wait
+        // for it to end, unless a new member needs its first lanes.
         let has_newcomer = members.ready.iter().any(|it| !before.ready.contains(it));
         if has_newcomer || members.ready.len() == members.members.len() {
             node.postgres.ddl.pass_lanes(|| lane_holders(node)).await?;

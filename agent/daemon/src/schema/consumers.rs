@@ -8,7 +8,7 @@ use std::time::Duration;
 
 const PERIOD: Duration = Duration::from_secs(1);
 const TENDING: Job = Job::polling("copying logical slots and resuming subscriptions", PERIOD);
-/// An advance can take long, and a consumer may be waiting for the other job.
+/// A separate job, because advancing a slot can take long, and a consumer may be waiting for `TENDING`.
 const ADVANCING: Job = Job::polling("advancing logical slots", PERIOD);
 
 pub(super) async fn run(node: &SchemaContext) {

@@ -37,7 +37,7 @@ const NAMED_MAX: usize = 3;
 
 pub(super) async fn run(node: &SchemaContext) {
     let (mut runner, mut checks) = (JOB.runner(node), Checks::default());
-    let (mut is_first_done, mut blocks) = (false, super::blocks::Upkeep::default());
+    let (mut is_first_done, mut blocks) = (false, super::blocks::BlockUpkeep::default());
     // These have no range left, which `status` reports.
     let mut exhausted = BTreeSet::new();
     loop {
@@ -100,14 +100,14 @@ struct Checks {
 }
 
 impl Checks {
-    /// Returns whether it was due.
+    /// Returns whether the check was due.
     async fn run_if_due(&mut self, node: &SchemaContext, is_idle: bool) -> anyhow::Result<bool> {
         self.is_settled &= is_idle;
         let began = node.clocks.mono();
         if self.is_settled || self.due.is_some_and(|due| began < due) {
             return Ok(false);
         }
-        let found = node.postgres.ddl.check_sequences(&self.last).await;
+        let found = node.postgres.ddl.check_sequences().await;
         // Thousands of sequences take a while.
         self.due = Some(began.plus(CHECK_PERIOD.max(node.clocks.mono().since(began) * 50)));
         // After a failure the next run checks again.

@@ -3,34 +3,38 @@
 use crate::local::providers;
 use crate::state::context::SchemaContext;
 use crate::state::periodic::Job;
-use futures_util::future::join_all;
 use log::debug;
 use pgaa_core::cluster::reachability::Reach;
 use pgaa_core::ids::NodeId;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
+use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::timeout;
 
-/// It runs no query while nothing has changed.
+/// The job runs no query while nothing has changed.
 const JOB: Job = Job::every(
     "checking for revoked passwords and privileges",
     Duration::from_millis(500),
 );
 
-/// The time limit for a member's answer.
-const ANSWER_MAX: Duration = Duration::from_secs(5);
+/// How long a run waits for the next answer. Unanswered requests stay in flight, because on an overloaded server each retry would add a
+/// login.
+const ANSWER_WAIT: Duration = Duration::from_millis(250);
 
-/// A suspension outlasts the agent by so long.
+/// How long a suspension lasts if the agent stops renewing it.
 const SUSPENSION: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
 struct Revocations {
-    /// The members that were asked since they and the local server have last returned.
+    /// The members that were asked since they last became reachable, and since the local server's last outage.
     asked: BTreeSet<NodeId>,
-    /// The count of the local server's outages at that time.
+    /// The local server's count of outages at the last run.
     outages: u64,
-    /// Their answers, as far as this node may still lack them.
-    lacking: Vec<String>,
+    /// The requests in flight, at most one for each member.
+    in_flight: BTreeMap<NodeId, AbortHandle>,
+    answers: JoinSet<(NodeId, anyhow::Result<String>)>,
+    /// The members' revocations that this node may not have applied yet, as JSON arrays.
+    unapplied: Vec<String>,
 }
 
 pub(super) async fn run(node: &SchemaContext) {
@@ -57,28 +61,41 @@ impl Revocations {
         let outages = node.server.outages();
         let has_stayed = std::mem::replace(&mut self.outages, outages) == outages;
         self.asked.retain(|it| has_stayed && up.contains(it));
-        let ask = async |member: NodeId| {
-            let server = providers::member_server(node, member)?;
-            let answer = timeout(ANSWER_MAX, node.postgres.ddl.revocations_on(&server)).await??;
-            anyhow::Ok((member, answer))
-        };
-        for answer in join_all(up.difference(&self.asked).copied().map(ask)).await {
-            match answer {
-                Ok((member, list)) => {
-                    self.asked.insert(member);
-                    self.lacking.push(list);
-                }
-                // Other findings report a server that is down.
-                Err(error) => debug!("a member's revocations are read later: {error:#}"),
+        for (_, question) in self
+            .in_flight
+            .extract_if(.., |member, _| !up.contains(member))
+        {
+            question.abort();
+        }
+        for member in up {
+            if !self.in_flight.contains_key(&member) && self.asked.insert(member) {
+                let server = providers::member_server(node, member);
+                let answer = async move { Ok(server?.revocations().await?) };
+                let question = self.answers.spawn(async move { (member, answer.await) });
+                self.in_flight.insert(member, question);
             }
         }
-        if !self.lacking.is_empty() {
+        while let Ok(Some(ended)) = timeout(ANSWER_WAIT, self.answers.join_next()).await {
+            let Ok((member, answer)) = ended else {
+                continue;
+            };
+            self.in_flight.remove(&member);
+            match answer {
+                Ok(list) => self.unapplied.push(list),
+                // Other findings report a server that is down.
+                Err(error) => {
+                    self.asked.remove(&member);
+                    debug!("a member's revocations are read later: {error:#}");
+                }
+            }
+        }
+        if !self.unapplied.is_empty() {
             let rest = node
                 .postgres
                 .ddl
-                .follow_revocations(&self.lacking, SUSPENSION)
+                .follow_revocations(&self.unapplied, SUSPENSION)
                 .await?;
-            self.lacking = rest.into_iter().collect();
+            self.unapplied = rest.into_iter().collect();
         }
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! Makes the unlogged tables logged that are older than the mesh or its upgrade. The loop then replicates them.
+//! Converts unlogged tables that predate the mesh or its upgrade to logged ones. The loop then replicates them.
 
 use crate::state::context::SchemaContext;
 use crate::state::periodic::Job;

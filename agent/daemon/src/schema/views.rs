@@ -1,5 +1,5 @@
-//! Reports the materialized views that lack another node's refresh. While a member runs 0.6.0, which sends no rows, it runs
-//! those refreshes here.
+//! Reports the materialized views that lack another node's refresh. While a member runs 0.6.0, which sends no rows, this task also runs
+//! those refreshes locally.
 
 use crate::state::context::SchemaContext;
 use crate::state::periodic::Job;

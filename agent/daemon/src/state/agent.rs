@@ -93,7 +93,8 @@ impl AgentState {
             .await?)
     }
 
-    /// Waits between two polls of tables: for `period`, for longer on an overloaded node, and on an idle one until a commit ends that.
+    /// Waits between two polls of tables: for `period`, for longer on an overloaded node, and on an idle node until a commit ends the idle
+    /// state.
     pub async fn next_poll(&self, period: Duration) {
         let mut idle = self.server.watch_idle();
         if !*idle.borrow() {

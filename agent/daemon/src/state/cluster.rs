@@ -258,7 +258,8 @@ impl ClusterState {
         !self.lock().removed_by.is_empty()
     }
 
-    /// Has this node left the mesh for good? A minority's word isn't enough, because it may have removed the others by force.
+    /// Has this node left the mesh for good? A minority's report of its removal isn't enough, because that minority may have removed the
+    /// others by force.
     #[must_use]
     pub fn has_departed(&self) -> bool {
         let known = self.lock();

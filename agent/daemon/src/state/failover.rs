@@ -6,9 +6,11 @@ use pgaa_core::failover::durability::DurabilityReport;
 use pgaa_core::failover::sickness::HealthTable;
 use pgaa_core::failover::turns::Turns;
 use pgaa_core::finding::Finding;
+use pgaa_core::ids::NodeId;
 use pgaa_core::replication::flow::FlowReport;
 use pgaa_core::replication::locks::LocksReport;
 use pgaa_network::telemetry::Balancers;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::watch;
@@ -17,6 +19,8 @@ use tokio::sync::watch::Ref;
 pub struct FailoverState {
     /// The health of all servers.
     pub health: parking_lot::Mutex<HealthTable>,
+    /// The members whose PostgreSQL port has accepted a connection that is still open.
+    pub open_ports: parking_lot::Mutex<BTreeSet<NodeId>>,
     /// The load balancers' probes, and the answer that they get.
     pub balancers: Arc<Balancers>,
     /// The members that answer right now.
@@ -40,6 +44,7 @@ impl FailoverState {
             health: health.into(),
             balancers: Arc::new(Balancers::new(Arc::clone(&homes.keeper))),
             homes,
+            open_ports: parking_lot::Mutex::default(),
             answers: LastAnswers::default(),
             turns: parking_lot::Mutex::default(),
             drain: tokio::sync::Mutex::default(),

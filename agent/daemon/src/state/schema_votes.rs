@@ -21,7 +21,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 
-/// This node's vote, and what its own client shares with it.
+/// This node's vote, and the state that it shares with this node's lease client.
 #[derive(Debug)]
 pub struct SchemaVotes {
     path: PathBuf,
@@ -34,9 +34,9 @@ pub struct SchemaVotes {
     users: Mutex<Vec<String>>,
     /// Why a transaction of this node that waits for the lease doesn't get it.
     pub obstacle: watch::Sender<Option<LeaseObstacle>>,
-    /// Wakes its own client: another node waits for this node's lease.
+    /// Wakes the lease client: another node waits for this node's lease.
     pub awaited: Notify,
-    /// Wakes its own client: another node has given the lease back, so it is worth asking at once.
+    /// Wakes the lease client: another node has given the lease back, so it is worth asking at once.
     pub freed: Notify,
 }
 

@@ -1,7 +1,8 @@
 //! Keeps room in PostgreSQL's queue for other nodes' notifications.
 //!
-//! A listener that stays in a transaction fills the queue. On one server `NOTIFY` then fails, but a replicated transaction has committed
-//! already. Its stream must not stop, and no listener may miss a notification without noticing. So listeners lose their connections.
+//! A listener that stays in a transaction lets the queue fill up. On one server `NOTIFY` then fails, but a replicated
+//! transaction has already committed on its author. Its stream must not stop, and no listener may miss a notification
+//! without noticing. So listeners are disconnected.
 
 use super::{failure, transaction};
 use crate::mesh::worker;
@@ -13,7 +14,7 @@ use std::cell::Cell;
 /// Above this usage the slowest listeners are terminated. PostgreSQL and `status` warn from 0.5 on.
 const USAGE_MAX: f64 = 0.75;
 
-/// A commit waits for their exits so many times, each for [`PAUSE_US`].
+/// A commit waits for those listeners to exit: at most this many pauses of [`PAUSE_US`].
 const PAUSES_MAX: u32 = 100;
 const PAUSE_US: i64 = 10_000;
 
@@ -28,7 +29,7 @@ pub fn on_transaction(event: XactEvent::Type) {
         {
             before_commit();
         }
-        // Only now, so that a listener that connects again finds the transaction's rows.
+        // Terminate them only after the commit, so that a listener that reconnects sees the transaction's rows.
         XactEvent::XACT_EVENT_COMMIT if HAS_DISCARDED.take() => {
             terminate(|it| it.database == pg::database_oid());
         }
@@ -67,7 +68,7 @@ fn make_room() {
     }
 }
 
-/// Returns their number.
+/// Terminates the chosen listeners, and returns how many there were.
 fn terminate(is_chosen: impl Fn(&Listener) -> bool) -> usize {
     let mut chosen = notifications::listeners();
     chosen.retain(is_chosen);

@@ -8,7 +8,7 @@ use crate::rows::scan::{Access, find_and_lock};
 use crate::rows::{Table, Values, shape};
 use pgrx::{IntoDatum, pg_guard, pg_sys};
 
-/// Works on the table and the key that the first two arguments name. `None` if the table has another key by now.
+/// Calls `work` with the table and the key that the first two arguments name. `None` if the table's key has changed meanwhile.
 fn with_key<T>(call: Call, work: impl FnOnce(&Table, &Values, &[i16]) -> Option<T>) -> Option<T> {
     pg::require_superuser();
     let texts = call.texts(1);

@@ -21,7 +21,7 @@ pub struct Lock {
 }
 
 /// The locks that need a request.
-pub struct Missing<'a> {
+pub struct MissingLocks<'a> {
     locks: Vec<&'a Lock>,
     /// `None` if all nodes must be asked.
     pub author: Option<Node>,
@@ -54,7 +54,7 @@ pub fn await_open() {
     transaction::begin();
     if !is_open() {
         Wait::new(LockWaitPolicy::LockWaitBlock).request(
-            &Missing {
+            &MissingLocks {
                 locks: Vec::new(),
                 author: own_node(),
             },
@@ -68,14 +68,14 @@ pub fn has_reservation(name: &Name) -> bool {
     transaction::has_reservation(name)
 }
 
-/// Succeeds if the transaction may take these locks in this server now. It must call [`leave`] when a granter can find them there.
-pub fn try_enter(locks: &[Lock]) -> Result<(), Missing<'_>> {
+/// Succeeds if the transaction may take these locks in this server now. Call [`leave`] once it has, so that granters find them there.
+pub fn try_enter(locks: &[Lock]) -> Result<(), MissingLocks<'_>> {
     let (me, shared) = (own_node(), shared());
-    // In this order: a granter begins its watch before it looks for holders.
+    // Announce before checking the watches. A granter begins its watch before it looks for holders, so one of the two sees the other.
     let announced = transaction::announce(locks);
     let (is_open, mut missing) = (
         is_open(),
-        Missing {
+        MissingLocks {
             locks: Vec::new(),
             author: me,
         },
@@ -107,14 +107,15 @@ pub fn try_enter(locks: &[Lock]) -> Result<(), Missing<'_>> {
     locks
         .iter()
         .filter(|it| !names::is_indexed(&it.name.row))
-        .for_each(transaction::show_lock);
+        .for_each(transaction::publish_unindexed_lock);
     Ok(())
 }
 
-/// Waits until [`try_enter`] succeeds. Returns false if a lock is busy, and to be skipped. A row has `width` of these locks.
+/// Waits until [`try_enter`] succeeds. Returns false if a lock is busy, and `policy` says to skip it. `width` is the
+/// number of locks per row.
 pub fn take_all(mut locks: &[Lock], policy: LockWaitPolicy::Type, width: usize) -> bool {
     while !locks.is_empty() {
-        // A request has each key, and may have its scope too.
+        // A request contains each key, and possibly its scope too, so the keys may fill only half of it.
         let mut room = REQUEST_BYTES_MAX / 2 - 100;
         let fits = |it: &&Lock| {
             let bytes = it.name.row.table.len()
@@ -145,7 +146,7 @@ pub fn take_all(mut locks: &[Lock], policy: LockWaitPolicy::Type, width: usize) 
 /// The requests for some locks, which may have to be repeated if a row's author or key changes.
 pub struct Wait {
     policy: LockWaitPolicy::Type,
-    /// From the first request on.
+    /// When `lock_timeout` expires. The first request sets it.
     deadline: Option<u64>,
     pub has_grant: bool,
     /// Is the row locked, and to be skipped?
@@ -168,8 +169,8 @@ impl Wait {
         }
     }
 
-    /// A row has `width` locks.
-    pub fn request(&mut self, missing: &Missing, width: usize) {
+    /// Asks the lock worker, and waits for its reply. `width` is the number of locks per row.
+    pub fn request(&mut self, missing: &MissingLocks, width: usize) {
         let bulk = if self.deadline.is_none() {
             transaction::bulk_scopes(&missing.locks, width)
         } else {
@@ -227,7 +228,7 @@ impl Wait {
     }
 }
 
-/// For rows and tables, these are PostgreSQL's own words.
+/// Describes a lock for an error message. For rows and tables, the wording is PostgreSQL's own.
 fn describe(name: &Name) -> String {
     let [_, table] = names::split_name(&name.row.table).unwrap_or_default();
     let table = table.to_string_lossy();

@@ -66,8 +66,8 @@ fn is_held(key: Key, may_be_shared: bool) -> bool {
         || may_be_shared && lock_queue::is_held(&tag_of(key), pg_sys::ShareLock)
 }
 
-/// Call it before the session takes the lock in this server, and [`leave`] afterwards. `None` if it needs no consent, and false if the
-/// lock is busy.
+/// Call it before the session takes the lock in this server, and [`leave`] afterwards. Returns `None` if the other nodes need not be asked,
+/// and otherwise whether they have granted the lock.
 pub fn enter(lock: &Advisory) -> Option<bool> {
     acquire::takes_locks().then_some(())?;
     if lock.outlasts_transaction {

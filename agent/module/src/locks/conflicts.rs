@@ -10,7 +10,7 @@ use pgrx::pg_sys::{self, Oid};
 use std::cell::Cell;
 use std::sync::atomic::Ordering::SeqCst;
 
-/// Nodes agree again on the authors of their rows so long after an absence.
+/// After an absence, the nodes need this long to agree again on the authors of their rows.
 const SETTLING_US: i64 = 5_000_000;
 
 thread_local! {
@@ -27,12 +27,12 @@ pub fn note_conflict(table: &Relation) {
     if LAST.replace(current) == current || names::locked_table(table).is_none() {
         return;
     }
-    let is_of_absence = worker::remote_commit().at
+    let is_due_to_absence = worker::remote_commit().at
         <= shared()
-            .apart_until
+            .absence_ended_at
             .load(SeqCst)
             .saturating_add(SETTLING_US);
-    if is_of_absence {
+    if is_due_to_absence {
         shared()
             .conflicts
             .at(table.oid().to_u32().into())
@@ -43,6 +43,6 @@ pub fn note_conflict(table: &Relation) {
         find_own_function(c"record_lost_writes", &[pg_sys::OIDOID, pg_sys::BOOLOID])
     {
         // SAFETY: the arguments have these types, and the function returns nothing.
-        unsafe { call_with(function, &[table.oid().into(), is_of_absence.into()]) };
+        unsafe { call_with(function, &[table.oid().into(), is_due_to_absence.into()]) };
     }
 }

@@ -1,4 +1,4 @@
-//! Recognises the values that only this node generates. No two nodes take the same value for their own, so it needs no request.
+//! Recognises the values that only this node generates. No other node regards such a value as its own, so locking it needs no request.
 
 use super::sequences::numbering::Numbering;
 use crate::pg::{self, Relation, sequence};
@@ -9,7 +9,7 @@ pub fn may_be_random(type_oid: Oid) -> bool {
     [pg_sys::UUIDOID, pg_sys::TEXTOID, pg_sys::VARCHAROID].contains(&type_oid)
 }
 
-/// Are these the bytes or the text of such a UUID?
+/// Is this a UUID that this session has recently generated, in binary or as text?
 pub fn is_random(image: &[u8]) -> bool {
     let parse = || u128::from_str_radix(&str::from_utf8(image).ok()?.replace('-', ""), 16).ok();
     let uuid = match image.len() {
@@ -19,16 +19,16 @@ pub fn is_random(image: &[u8]) -> bool {
     uuid.is_some_and(pg::random_uuids::was_generated)
 }
 
-/// The one column of an index whose sequence decides the owner of an entry. Without one, a random value does.
-pub struct Numbered {
+/// The index column whose sequence decides which node owns an entry. In an index without such a column, a random UUID decides.
+pub struct SequenceColumn {
     pub position: usize,
     type_oid: Oid,
     sequence: Oid,
 }
 
-impl Numbered {
-    /// Any choice is safe that all nodes make alike. Hibernate gives its keys no default, and names the sequence after the table.
-    pub fn find(table: &Relation, columns: &[(i16, Oid)]) -> Option<Numbered> {
+impl SequenceColumn {
+    /// Any column is safe if all nodes choose the same. Hibernate gives its keys no default, and names the sequence after the table.
+    pub fn find(table: &Relation, columns: &[(i16, Oid)]) -> Option<SequenceColumn> {
         let has_default = |number: i16| {
             usize::try_from(number - 1)
                 .is_ok_and(|it| table.columns().get(it).is_some_and(|it| it.atthasdef))
@@ -54,7 +54,7 @@ impl Numbered {
                 .enumerate()
                 .filter(|(_, (number, type_oid))| *number > 0 && is_integer(type_oid));
             integers.find_map(|(position, (number, type_oid))| {
-                Some(Numbered {
+                Some(SequenceColumn {
                     position,
                     type_oid: *type_oid,
                     sequence: way(table, *number)?,

@@ -1,6 +1,7 @@
 //! Takes a row's lock across the nodes, before the heap takes it on this one.
 //!
-//! Foreign keys are inverted, so that no insert pays for its lookup tables: a check stays local, and the removal of a key asks all nodes.
+//! Foreign keys work the other way round, so that inserts need no round trip for the rows that they refer to: the check stays local, and the
+//! removal of a referenced key asks all nodes.
 
 use super::acquire::{self, Lock, Wait, locked_table, own_node};
 use super::names::{Kind, LockedTable};
@@ -21,11 +22,11 @@ const LARGE_OBJECTS: u32 = 2613;
 
 /// What the executor wants of the heap.
 #[derive(Clone, Copy)]
-pub struct Wanted {
+pub struct RowOperation {
     pub place: ItemPointerData,
     pub mode: LockTupleMode::Type,
     pub policy: LockWaitPolicy::Type,
-    /// Is it the row's newest version, instead of the one at this place?
+    /// Does the operation follow updates to the row's newest version, instead of using the version at `place`?
     pub follows: bool,
     /// Does the caller start over if the row is gone, or fail anyway? `ON CONFLICT` does.
     pub retries: bool,
@@ -34,15 +35,15 @@ pub struct Wanted {
     pub deletes: bool,
 }
 
-impl Wanted {
+impl RowOperation {
     /// For an update, or without a replacement for a delete.
-    pub fn write(place: ItemPointerData, replacement: Option<Slot>) -> Wanted {
+    pub fn write(place: ItemPointerData, replacement: Option<Slot>) -> RowOperation {
         let mode = if replacement.is_none() {
             LockTupleMode::LockTupleExclusive
         } else {
             LockTupleMode::LockTupleNoKeyExclusive
         };
-        Wanted {
+        RowOperation {
             place,
             mode,
             policy: LockWaitPolicy::LockWaitBlock,
@@ -55,19 +56,19 @@ impl Wanted {
 }
 
 thread_local! {
-    /// The hash of the first lock that [`enter`] has last taken; 0 if it needed none.
+    /// The hash of the first lock in the last call of [`enter`]; 0 if that call needed no lock.
     static ENTERED: Cell<u64> = const { Cell::new(0) };
     /// The last version whose author was looked up: its xmin, whether it is frozen and updated, and that author.
     static LAST_AUTHOR: Cell<(u32, [bool; 2], Option<Node>)> = const { Cell::new((0, [false; 2], None)) };
 }
 
-fn checks_foreign_key(wanted: &Wanted) -> bool {
+fn checks_foreign_key(wanted: &RowOperation) -> bool {
     wanted.mode == LockTupleMode::LockTupleKeyShare && pg::is_checking_foreign_key()
 }
 
 /// Call it before the heap locks or replaces a row, and [`acquire::leave`] afterwards. Returns false if the row is to be skipped.
 #[pg_guard]
-pub extern "C-unwind" fn enter(table: &Relation, wanted: &Wanted) -> bool {
+pub extern "C-unwind" fn enter(table: &Relation, wanted: &RowOperation) -> bool {
     let skips = wanted.policy == LockWaitPolicy::LockWaitSkip;
     ENTERED.set(0);
     let Some(locked) =
@@ -90,7 +91,7 @@ pub extern "C-unwind" fn enter(table: &Relation, wanted: &Wanted) -> bool {
         let version = match newest {
             _ if wait.is_busy => return false,
             Newest::Live(version) if follows || version.is_at(wanted.place) => version,
-            // The heap reports that, and locks nothing. The executor asks again for a newer version.
+            // The heap reports that the version was replaced, and locks nothing. The executor then calls again for a newer version.
             Newest::Live(_) | Newest::Replaced => return true,
             Newest::Deleted(xid) => {
                 wait.abandon();
@@ -123,9 +124,14 @@ pub extern "C-unwind" fn enter(table: &Relation, wanted: &Wanted) -> bool {
     }
 }
 
-/// The locks that the transaction needs for this version, and doesn't have. The references come first: as on one server, a transaction
-/// that has checked a foreign key can still update the row.
-fn locks_of(locked: &LockedTable, version: &Version, wanted: &Wanted, mode: Mode) -> Vec<Lock> {
+/// The locks that the transaction still needs for this version. The reference lock comes before the row's: as on one server, a transaction
+/// that has checked a foreign key can then still update the row.
+fn locks_of(
+    locked: &LockedTable,
+    version: &Version,
+    wanted: &RowOperation,
+    mode: Mode,
+) -> Vec<Lock> {
     let (row, is_check) = (version.row(), checks_foreign_key(wanted));
     let is_new = row.is_own() && !row.is_updated();
     let reference = |mode, author| {
@@ -162,7 +168,7 @@ fn locks_of(locked: &LockedTable, version: &Version, wanted: &Wanted, mode: Mode
 ///
 /// A local transaction that the heap has waited for may have given the row another key, and so another lock.
 #[pg_guard]
-pub extern "C-unwind" fn confirm(table: &Relation, wanted: &Wanted) -> bool {
+pub extern "C-unwind" fn confirm(table: &Relation, wanted: &RowOperation) -> bool {
     let Some(locked) = locked_table(table).filter(|_| ENTERED.get() != 0) else {
         return true;
     };
@@ -219,7 +225,7 @@ pub extern "C-unwind" fn lock_large_object(object: u32) {
     }
 }
 
-/// A lock for a foreign key proves nothing, because only this node knows of it.
+/// Does this transaction already hold the version? `FOR KEY SHARE` doesn't count: a foreign key's check takes it on this node only.
 fn is_held(version: &Version, mode: Mode) -> bool {
     let suffices = |it: &version::Locker| {
         mode_of(it.mode) >= mode.max(Mode::Share) && version::is_current(it.xid)

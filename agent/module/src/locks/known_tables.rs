@@ -1,4 +1,5 @@
-//! Shares among sessions which tables have locks, and their keys. SQL decides both, which would cost each new session milliseconds.
+//! A cache in shared memory of the tables whose locks hold across nodes, and of their keys. Computing both in SQL would
+//! cost each new session milliseconds.
 
 use super::shared::shared;
 use crate::mesh::catalog_changes;
@@ -9,7 +10,7 @@ use crate::rows::shape;
 use pgrx::pg_sys;
 use std::cell::Cell;
 
-/// Zeros are an unused entry.
+/// An entry of all zeros is unused.
 #[derive(Clone, Copy)]
 pub struct KnownTable {
     /// The database, the table, and the count of catalog changes before it was read.
@@ -19,7 +20,7 @@ pub struct KnownTable {
 }
 
 thread_local! {
-    /// Has the current transaction a catalog of its own?
+    /// Has the current transaction changed the schema, so that it sees a catalog that other sessions don't?
     static CHANGES_SCHEMA: Cell<bool> = const { Cell::new(false) };
 }
 
@@ -43,7 +44,8 @@ pub fn note_schema_change() {
 
 /// The numbers of a table's key columns. `None` if its locks stay on this node.
 ///
-/// A commit is counted before other sessions get its invalidations. That of a prepared transaction isn't counted.
+/// The count of catalog changes rises before other sessions get a commit's invalidations. But `COMMIT PREPARED` isn't counted, so the cache
+/// is bypassed if prepared transactions are enabled.
 pub fn key_if_locked(table: &Relation) -> Option<Vec<i16>> {
     let subject = (
         pg::database_oid().to_u32(),
@@ -60,7 +62,7 @@ pub fn key_if_locked(table: &Relation) -> Option<Vec<i16>> {
     }
     let function = find_own_function(c"has_row_locks", &[pg_sys::OIDOID])?;
     let key = pg::with_latest_snapshot(|| {
-        pg::holds_for(function, table.oid()).then(|| shape::key_numbers(table))
+        pg::call_predicate(function, table.oid()).then(|| shape::key_numbers(table))
     });
     let known = KnownTable {
         subject,

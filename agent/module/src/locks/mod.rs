@@ -55,12 +55,12 @@ pub fn note_home(home: u64) {
     shared::own_slot().home.store(home, Relaxed);
 }
 
-/// Does the mesh use the locks, as far as this process's settings tell? The one writer needs none.
+/// Does the mesh use the locks, as far as this process's settings tell? A mesh with one writer needs none.
 fn are_enabled() -> bool {
     IS_ON.get() && !scope::has_one_writer() && may_be_mesh_database()
 }
 
-/// The agent names the database some time after the server's start.
+/// True also while the mesh's database is unknown: the agent reports it only some time after the server's start.
 fn may_be_mesh_database() -> bool {
     [0, pg::database_oid().to_u32()].contains(&flow::shared_state().database.load(Relaxed))
 }

@@ -1,8 +1,8 @@
 //! Recognises a row that another node has moved to another partition.
 //!
-//! One server fails a transaction that wants such a row with 40001, instead of finding it deleted. The stream carries the move as a
-//! delete and an insert. So a replicated transaction counts as a mover if it inserts into one partition right after it has deleted
-//! from another.
+//! On one server, a transaction that tries to lock such a row fails with 40001, instead of finding it deleted. The
+//! stream carries the move as a delete and an insert. So a replicated transaction counts as a mover if it inserts into
+//! one partition right after it has deleted from another.
 
 use super::shared::shared;
 use crate::pg;
@@ -13,7 +13,7 @@ use std::cell::Cell;
 use std::sync::atomic::Ordering::SeqCst;
 
 thread_local! {
-    /// The partition from which this apply worker has just deleted, and the (sub)transaction of that.
+    /// The partition from which this apply worker has just deleted a row, and the ID of the deleting (sub)transaction.
     static DELETED: Cell<Option<(Oid, u32)>> = const { Cell::new(None) };
 }
 
@@ -33,16 +33,17 @@ pub fn note_insert(table: &Relation) {
     if table.class().relispartition
         && let Some((from, xid)) = DELETED.take()
         && from != table.oid()
+        && pg::is_own_xid(xid.into())
     {
-        shared().movers.at(xid.into()).store(xid, SeqCst);
+        shared().partition_movers.at(xid.into()).store(xid, SeqCst);
     }
 }
 
-/// Raises the error of one server if the transaction that has deleted a row of this table was a mover.
+/// Raises PostgreSQL's error for a moved row if `deleter`, which has deleted a row of this table, was a mover.
 pub fn refuse_if_moved(table: &Relation, deleter: u32) {
     if table.class().relispartition
         && deleter != 0
-        && shared().movers.at(deleter.into()).load(SeqCst) == deleter
+        && shared().partition_movers.at(deleter.into()).load(SeqCst) == deleter
     {
         let message =
             "tuple to be locked was already moved to another partition due to concurrent update";

@@ -1,10 +1,11 @@
 //! Names tables and rows, so that all nodes agree.
 //!
-//! Each part of a key begins with its type. The value of a built-in type follows as it is stored, because its text depends on
-//! settings. Other types may store OIDs, so their text follows. A row without such a key is named by a hash of its values.
+//! Each part of a key begins with a type tag. A value of a built-in type follows in its stored form, because its text depends on settings.
+//! Values of other types may store OIDs, so they follow as text. A row without a usable key is named by a hash of its values.
 
 use super::known_tables;
 use super::values::UniqueValues;
+use crate::mesh::stable_hash::stable_hash;
 use crate::pg::scratch::Scratch;
 use crate::pg::{self, Relation, Row};
 use crate::rows::cache::{Cache, forget, get_or_load};
@@ -13,17 +14,17 @@ use pgaa_locks::Rows;
 use pgrx::pg_sys::{self, Oid};
 use std::cell::OnceCell;
 use std::ffi::CString;
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash, Hasher};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::rc::Rc;
 
 /// A longer key is hashed, so that a request fits into its mailbox.
 pub const KEY_BYTES_MAX: usize = 400;
 
-/// Stand for a part that is a hash, and for one that is the text of a type that isn't built in.
+/// The type tags of a key part that is a hash, and of one that is the text of a type that isn't built in.
 pub const HASH: [u8; 4] = [0; 4];
 const TEXT: [u8; 4] = [0xff; 4];
 
-/// The types that enter such a hash. Their values have the same bytes on all nodes.
+/// The column types that are included in the hash of a row's values. Their values have the same bytes on all nodes.
 const HASHED_TYPES: [Oid; 10] = [
     pg_sys::BOOLOID,
     pg_sys::DATEOID,
@@ -37,7 +38,7 @@ const HASHED_TYPES: [Oid; 10] = [
     pg_sys::VARCHAROID,
 ];
 
-/// What a lock protects. The protocol takes each kind of each table for a table of its own.
+/// What a lock protects. The protocol treats each pair of a kind and a table as a separate table.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     Row,
@@ -72,35 +73,35 @@ impl Kind {
         KINDS[self as usize].1
     }
 
-    /// The locks of this kind in a table, or with the invalid OID in none.
-    pub fn in_table(self, table: Oid) -> Space {
+    /// The locks of this kind in a table. Pass the invalid OID for a kind that belongs to no table.
+    pub fn in_table(self, table: Oid) -> LockSpace {
         let names = if table == Oid::INVALID {
             Default::default()
         } else {
             pg::relation_names(table)
         };
-        Space::new([names.join(&0), vec![0, self as u8]].concat())
+        LockSpace::new([names.join(&0), vec![0, self as u8]].concat())
     }
 }
 
 /// The locks of one kind in one table.
-pub struct Space {
+pub struct LockSpace {
     pub table: Vec<u8>,
     pub hash: u64,
-    /// The same for all kinds in the table.
-    pub commits: u64,
+    /// Selects the entry in `Shared::last_commits`. All kinds of locks in one table share it.
+    pub commit_hash: u64,
 }
 
-impl Space {
-    pub fn new(table: Vec<u8>) -> Space {
-        let commits = hash_parts(&table[..table.len().saturating_sub(1)], &[]);
+impl LockSpace {
+    pub fn new(table: Vec<u8>) -> LockSpace {
+        let commit_hash = hash_parts(&table[..table.len().saturating_sub(1)], &[]);
         let hash = hash_parts(&table, &[]);
-        Space {
+        LockSpace {
             hash,
-            commits: if Kind::of(&table) == Kind::Serializable {
+            commit_hash: if Kind::of(&table) == Kind::Serializable {
                 hash
             } else {
-                commits
+                commit_hash
             },
             table,
         }
@@ -119,7 +120,7 @@ impl Space {
         Name {
             hash: hash_of(&row),
             scopes: [value, self.hash],
-            commits: self.commits,
+            commit_hash: self.commit_hash,
             row,
         }
     }
@@ -132,9 +133,9 @@ impl Space {
 
 /// A table whose locks hold across nodes.
 pub struct LockedTable {
-    pub rows: Space,
+    pub rows: LockSpace,
     /// `None` unless a foreign key refers to it.
-    references: Option<Space>,
+    references: Option<LockSpace>,
     /// The numbers of its key's columns; empty if a granter can't look its rows up.
     key: Vec<i16>,
     /// Does reading a key allocate nothing in PostgreSQL's memory?
@@ -147,10 +148,10 @@ pub struct LockedTable {
 pub struct Name {
     pub row: Rows,
     pub hash: u64,
-    /// Those of [`Rows::scopes`].
+    /// The hashes of [`Rows::scopes`].
     pub scopes: [u64; 2],
-    /// See [`Space::commits`].
-    pub commits: u64,
+    /// See [`LockSpace::commit_hash`].
+    pub commit_hash: u64,
 }
 
 impl Name {
@@ -171,13 +172,9 @@ pub fn install() {
     pg::on_invalidation(on_invalidation);
 }
 
+/// Only this server's processes compare these hashes.
 fn hash_parts(table: &[u8], key: &[Vec<u8>]) -> u64 {
-    hash_any((table, key))
-}
-
-/// The same on all nodes.
-pub fn hash_any(value: impl Hash) -> u64 {
-    BuildHasherDefault::<DefaultHasher>::default().hash_one(value)
+    BuildHasherDefault::<DefaultHasher>::default().hash_one((table, key))
 }
 
 pub fn hashed_part(hash: u64) -> Vec<u8> {
@@ -188,7 +185,7 @@ pub fn hash_of(rows: &Rows) -> u64 {
     hash_parts(&rows.table, &rows.key)
 }
 
-/// The schema and the name.
+/// Splits the protocol's name of a table into the names of its schema and of the table.
 pub fn split_name(table: &[u8]) -> Option<[CString; 2]> {
     let mut parts = table
         .split(|byte| *byte == 0)
@@ -224,7 +221,7 @@ impl LockedTable {
     /// `key` has the numbers of its key's columns.
     pub fn new(table: &Relation, mut key: Vec<i16>) -> LockedTable {
         // The text of a composite value or a range depends on settings.
-        let is_plain = |it: Oid| !pg::has_local_values(it) || pg::is_enum(it);
+        let is_plain = |it: Oid| !pg::values_contain_oids(it) || pg::is_enum(it);
         // SAFETY: the table is a heap, and only its columns are read.
         if unsafe { Table::new(table) }
             .columns()
@@ -256,7 +253,7 @@ impl LockedTable {
         self.references.is_some()
     }
 
-    /// The name of the references to a row. Without a key, any update would change that, so all rows have one.
+    /// The name of a row's reference lock. Without a key, any update would change that name, so all rows of such a table share one.
     pub fn reference_name(&self, row: Row) -> Option<Name> {
         let space = self.references.as_ref()?;
         Some(if self.key.is_empty() {
@@ -300,13 +297,8 @@ impl LockedTable {
                 // SAFETY: a text has a size.
                 !is_text || unsafe { pg_sys::toast_raw_datum_size(*it) } < 10 * KEY_BYTES_MAX
             };
-            let mut hasher = DefaultHasher::new();
-            (
-                &column.name,
-                column.image(row.datum(column.number).filter(is_short))?,
-            )
-                .hash(&mut hasher);
-            Some(hasher.finish())
+            let image = column.image(row.datum(column.number).filter(is_short))?;
+            Some(stable_hash(0, [column.name.as_bytes(), &image].map(Some)))
         };
         let sum = table
             .base_columns()

@@ -1,8 +1,8 @@
 //! Gives a distant worker its share of a queue that uses `SKIP LOCKED`.
 //!
-//! Such a worker sees a stale head of the queue. The other site takes each of those jobs while the request travels. So after each
-//! miss the session passes over more of the other nodes' rows without asking, and remembers that distance. If its scan ends after it
-//! has passed any, it scans again and asks for each. So it never comes back empty while a job is free.
+//! Such a worker sees a stale head of the queue: the other site takes each of those jobs while the request is in transit. So after each miss
+//! the session skips more of the other nodes' rows without asking, and remembers that number as its *distance*. If a scan ends after it has
+//! skipped any row in this way, it is repeated and asks for every row. So it never comes back empty while a job is free.
 
 use crate::pg;
 use crate::pg::lock_rows::{self, SkippingNode};
@@ -28,7 +28,7 @@ enum Scan {
 thread_local! {
     static DISTANCE: Cell<u32> = const { Cell::new(0) };
     static SCANS: RefCell<HashMap<SkippingNode, Scan>> = RefCell::default();
-    /// That of the node which is fetching a row.
+    /// The scan of the plan node that is fetching a row.
     static CURRENT: Cell<Scan> = const { Cell::new(Scan::Plain) };
 }
 
@@ -76,7 +76,7 @@ extern "C-unwind" fn next_row(node: SkippingNode) -> *mut TupleTableSlot {
         node.restart();
         row = node.next_row();
     }
-    // The node's parent may restart it.
+    // The parent plan node may rescan this one.
     let scan = if row.is_null() {
         Scan::Plain
     } else {
@@ -92,8 +92,8 @@ pub fn is_repeating() -> bool {
     matches!(CURRENT.get(), Scan::Second)
 }
 
-/// Call it before a request to another node. Returns true if the row is to be passed over instead. One that `has_changed` since the
-/// statement began is probably a job that is done.
+/// Call it before a request to another node. Returns true if the row is to be skipped instead. A row that `has_changed` since the statement
+/// began is probably a finished job.
 pub fn passes_over(has_changed: bool) -> bool {
     match CURRENT.get() {
         Scan::First { to_pass, .. } if to_pass > 0 || has_changed => {

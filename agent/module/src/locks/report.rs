@@ -1,4 +1,4 @@
-//! Shows operators the peers, the waits, and the tables whose rows travel.
+//! Reports to operators the peers, the waits, and the tables whose rows need requests to other nodes.
 
 use super::shared::{is_worker_ready, shared, wake_worker};
 use super::{names, now_ms, worker};
@@ -28,23 +28,24 @@ struct Counts {
 /// The requests for other nodes' rows since the worker's start.
 #[derive(Default)]
 pub struct Traffic {
-    /// The peers that are present, and the wall-clock time at which one last became so.
-    present: BTreeSet<Node>,
+    /// Each peer's state, and the wall-clock time at which one last became present.
+    states: BTreeMap<Node, PeerState>,
     returned_at: i64,
     total: Counts,
     tables: BTreeMap<Table, Counts>,
     /// The sites' homes whose roles have asked for rows or unique values of each table.
     homes: BTreeMap<Table, BTreeSet<u64>>,
-    /// The table, the start, and whether the row is another node's.
+    /// For each pending request: its table, its start, and whether the row is another node's.
     pending: BTreeMap<Session, (Table, Millis, bool)>,
 }
 
 impl Traffic {
     pub fn note_peer(&mut self, peer: Node, state: PeerState) {
-        if state != PeerState::Present {
-            self.present.remove(&peer);
-        } else if self.present.insert(peer) {
-            self.returned_at = pg::now();
+        if self.states.insert(peer, state) != Some(state) {
+            pgrx::log!("pgaa's locks count node {peer} as {state:?}");
+            if state == PeerState::Present {
+                self.returned_at = pg::now();
+            }
         }
     }
 
@@ -205,7 +206,7 @@ pub fn answer(locks: &mut Locks<impl Server>, traffic: &Traffic) {
     }
 }
 
-/// `pgaa.lock_state(starts)`: null while no worker runs or answers. The agent `starts` one, so that no session has to wait for that.
+/// `pgaa.lock_state(starts)`: null while no worker runs or answers. With `starts`, the agent starts one, so that no session waits for it.
 #[pg_guard]
 pub extern "C-unwind" fn lock_state(call: Call) -> pg_sys::Datum {
     if call.value(0).value() != 0 && super::are_enabled() && !pg::is_recovering() {

@@ -1,7 +1,8 @@
 //! `SERIALIZABLE`. PostgreSQL checks the transactions of one node, so each must have the other nodes' commits in its snapshot.
 //!
-//! One lock belongs to one node at a time. A transaction that has written takes it at its commit, and fails if another node has
-//! committed one that its snapshot lacks. Its next attempt takes the lock before its snapshot, so a busy node starves no other.
+//! The mesh has a single lock for this, which one node holds at a time. A transaction that has written takes it at its
+//! commit, and fails if its snapshot lacks a serializable commit of another node. Its retry takes the lock before its
+//! snapshot, so a busy node can't starve the others.
 
 use super::acquire::{self, Lock};
 use super::names::Kind;

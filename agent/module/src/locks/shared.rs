@@ -14,13 +14,13 @@ use std::sync::atomic::{
     Ordering::{Release, SeqCst},
 };
 
-/// The sizes of an encoded request and reply.
+/// The maximum sizes of an encoded request, reply and report.
 pub const REQUEST_BYTES_MAX: usize = 16 << 10;
 const REPLY_BYTES_MAX: usize = 800;
 
 const REPORT_BYTES_MAX: usize = 256 << 10;
 
-/// Entries that are found by a hash. Those with the same remainder share one.
+/// A fixed-size table that is indexed by a hash modulo `N`. Colliding hashes share an entry.
 pub struct Hashed<T, const N: usize>([T; N]);
 
 impl<T, const N: usize> Hashed<T, N> {
@@ -35,14 +35,14 @@ impl<T, const N: usize> Hashed<T, N> {
 
 #[repr(C)]
 pub struct Shared {
-    /// The lock worker's process ID, and its place plus one once it is ready; 0 while none runs.
+    /// The lock worker's process ID, and once it is ready, its index in PostgreSQL's process array plus one. Both are 0 while none runs.
     pub worker: AtomicI32,
     pub worker_place: AtomicUsize,
     /// When a process last tried to start one.
     pub started_at: AtomicU64,
     /// Rises with each worker. Grants end with their worker.
     pub generation: AtomicU64,
-    /// Names the socket on which it accepts pipes.
+    /// Names the Unix socket on which the worker accepts the sessions of `pipe.rs`.
     pub socket: AtomicU64,
     /// This node's number in the protocol.
     pub node: AtomicU32,
@@ -50,9 +50,9 @@ pub struct Shared {
     pub open_until: AtomicU64,
     /// Has any session locked a row since the server started?
     pub has_writers: AtomicBool,
-    /// How many watches cover the rows with this hash. A shared entry only costs a needless local request.
+    /// How many watches cover the rows with this hash. A collision only costs a needless local request.
     pub watches: Hashed<AtomicU32, 65_521>,
-    /// The hashes of the usable reservations. Of two with one entry, the second isn't used.
+    /// The hashes of the usable reservations. If two collide, the second isn't used.
     pub usable: Hashed<AtomicU64, 8_191>,
     /// For each table, the end of the last commit that has held rows of it.
     pub last_commits: Hashed<AtomicU64, 4_093>,
@@ -60,32 +60,32 @@ pub struct Shared {
     pub last_commit: AtomicU64,
     /// The wall-clock time by which the last serializable commit of a peer was visible.
     pub serialized_at: AtomicI64,
-    /// For each origin, a local transaction that is not older than that commit of it; or 0.
+    /// For each origin, a local transaction ID that is not older than the origin's last serializable commit; or 0.
     pub serialized_xids: Hashed<AtomicU32, 251>,
     /// The tables in which apply workers have found conflicts, until the worker takes them.
     pub conflicts: Hashed<AtomicU32, 61>,
     pub known_tables: Hashed<Guarded<KnownTable>, 2_039>,
     pub sequences: Hashed<SequenceState, 509>,
-    pub counter_moves: Hashed<Moves, 1_021>,
+    pub counter_moves: Hashed<MoveCounts, 1_021>,
     /// See `moves.rs`.
-    pub movers: Hashed<AtomicU32, 4_093>,
+    pub partition_movers: Hashed<AtomicU32, 4_093>,
     /// The wall-clock time at which the last absence of any peer ended; `i64::MAX` while one lasts.
-    pub apart_until: AtomicI64,
-    /// How many reports were asked for, and how many of these the text answers.
+    pub absence_ended_at: AtomicI64,
+    /// The number of the last report that was requested, and that of the last request that `report` answers.
     pub reports: [AtomicU64; 2],
     pub report: Guarded<Inline<u8, REPORT_BYTES_MAX>>,
 }
 
-/// What the worker shows of the sequences with one hash.
+/// What the worker publishes about the sequences that share a hash.
 pub struct SequenceState {
     /// Rises whenever their blocks change.
     pub changes: AtomicU64,
-    /// The newest first.
+    /// Their recent blocks, the newest first.
     pub recent: Guarded<[(SequenceId, Block); 8]>,
 }
 
 /// How often sessions have moved the counters of the sequences with one hash.
-pub struct Moves {
+pub struct MoveCounts {
     pub begun: AtomicU64,
     pub ended: AtomicU64,
 }
@@ -93,9 +93,9 @@ pub struct Moves {
 /// The state of one process.
 #[repr(C, align(64))]
 pub struct Slot {
-    /// Names its transaction from the first row lock on; 0 otherwise.
+    /// Identifies the process's transaction from its first row lock on; 0 otherwise.
     pub serial: AtomicU64,
-    /// May its commit be visible, although `last_commits` lacks it?
+    /// Is it committing? Its commit may then be visible before `last_commits` records it.
     pub is_committing: AtomicBool,
     pub has_mail: AtomicBool,
     /// Its process ID while it may hold advisory locks beyond its transaction.
@@ -106,7 +106,7 @@ pub struct Slot {
     pub tables: Filter,
     /// The locks that it is about to take in this server, as [`with_mode`] names them.
     pub entering: Filter,
-    /// Those that it holds, and that a granter can't look up.
+    /// The locks that it holds, and that a granter can't look up in an index.
     pub unindexed: Filter,
     pub mailbox: Guarded<Mailbox>,
 }
@@ -116,7 +116,7 @@ pub struct Slot {
 pub struct Mailbox {
     /// The session's last request, until the worker takes it.
     pub request: Option<(i32, Inline<u8, REQUEST_BYTES_MAX>)>,
-    /// It releases its grants from this number on, at this position. The worker takes that before the request.
+    /// The session releases its grants from this request number on, at this position. The worker handles this before `request`.
     pub release: Option<(u64, Position)>,
     /// Has the transaction that releases them been prepared?
     pub is_prepared: bool,
@@ -124,7 +124,7 @@ pub struct Mailbox {
     pub reply: Option<(u64, Inline<u8, REPLY_BYTES_MAX>)>,
     /// Its request for values of a sequence, with a number.
     pub need: Option<(u64, Need)>,
-    /// The answer to that number, with [`SequenceState::changes`].
+    /// The number of that request, and the block that answers it, with [`SequenceState::changes`] at that time.
     pub values: Option<(u64, Option<(Block, u64)>)>,
 }
 
@@ -229,7 +229,7 @@ impl Filter {
         word.load(SeqCst) & bits == bits
     }
 
-    /// `None` if it had all bits.
+    /// `None` if all bits of the hash were already set.
     pub fn insert(&'static self, hash: u64) -> Option<Inserted> {
         let (word, bits) = self.bits(hash);
         let new = bits & !word.fetch_or(bits, SeqCst);

@@ -15,7 +15,7 @@ use pgrx::pg_sys::{
 /// A table with a mode.
 type Target = (Oid, u32);
 
-/// Those of the names on which the current role has the right to take the lock. The statement reports the others.
+/// Resolves the names to tables, and keeps those that the current role may lock. The statement itself raises the errors for the others.
 fn resolve<'a>(
     names: impl IntoIterator<Item = RelationName<'a>>,
     mode: u32,
@@ -24,7 +24,7 @@ fn resolve<'a>(
     names
         .into_iter()
         .map(RelationName::find)
-        .filter(|it| pg::has_right(*it, privileges))
+        .filter(|it| pg::owns_or_has_privilege(*it, privileges))
         .map(|it| (it, mode))
         .collect()
 }
@@ -54,7 +54,7 @@ fn related_tables(element: Tree) -> Vec<Target> {
     }
 }
 
-/// A new partition's rows are checked against the tables that its parent refers to, and the default partition's against its bounds.
+/// `ATTACH PARTITION` checks the new rows against the tables that the parent refers to, and the default partition against the new bounds.
 fn checked_by_attach((parent, mode): Target) -> Vec<Target> {
     let table = OpenRelation::if_exists(parent, pg_sys::AccessShareLock);
     let referenced = table
@@ -122,10 +122,10 @@ pub fn targets_of(statement: Tree) -> Vec<Target> {
             let mut tables: Vec<Oid> = names_in(truncate.relations())
                 .map(RelationName::find)
                 .collect();
-            let may_truncate = |it: &Oid| pg::has_right(*it, pg_sys::ACL_TRUNCATE);
+            let may_truncate = |it: &Oid| pg::owns_or_has_privilege(*it, pg_sys::ACL_TRUNCATE);
             tables.retain(may_truncate);
             if truncate.behavior == pg_sys::DropBehavior::DROP_CASCADE {
-                tables = pg::with_referring(tables);
+                tables = pg::with_referencing_tables(tables);
             }
             tables
                 .into_iter()
@@ -137,7 +137,7 @@ pub fn targets_of(statement: Tree) -> Vec<Target> {
     }
 }
 
-/// A table that this transaction has created or locked before needs nothing.
+/// Takes these table locks on all nodes, except for tables that this transaction has created or has already locked.
 pub fn lock_everywhere(targets: &[Target], waits: bool) {
     let is_needed = |(table, mode): &&Target| {
         let tag = lock_queue::relation_tag(*table);
@@ -170,8 +170,8 @@ pub fn lock_everywhere(targets: &[Target], waits: bool) {
     acquire::leave();
 }
 
-/// `LOCK TABLE` comes before the snapshot of `REPEATABLE READ`, so that this has the last holder's commit.
+/// Uses a catalog snapshot: `LOCK TABLE` must not fix the snapshot of `REPEATABLE READ`, or that would lack the last holder's commit.
 fn has_table_locks(table: Oid) -> bool {
     find_own_function(c"has_table_locks", &[pg_sys::OIDOID])
-        .is_some_and(|function| pg::with_catalog_snapshot(|| pg::holds_for(function, table)))
+        .is_some_and(|function| pg::with_catalog_snapshot(|| pg::call_predicate(function, table)))
 }

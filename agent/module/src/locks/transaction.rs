@@ -16,12 +16,12 @@ use std::sync::atomic::Ordering::SeqCst;
 /// A waiting session checks this often whether the worker still runs.
 const CHECK_MS: u64 = 100;
 
-/// A statement that has asked for so many rows in a scope reserves it. That costs the other nodes little for unique values, because they
-/// ask for those anyway.
+/// A statement that has asked for this many locks in a scope reserves the scope. For unique values that costs the other nodes little,
+/// because they have to ask for those anyway.
 const BULK_VALUES: usize = 2;
 const BULK_ROWS: usize = 8;
 
-/// A statement counts its requests in so many scopes.
+/// A statement counts its requests in at most this many scopes.
 const COUNTED_MAX: usize = 1_000;
 
 /// The last grant. The transaction has taken the locks of its earlier ones in this server.
@@ -43,7 +43,7 @@ struct State {
     /// Its bits in the slot's other two filters.
     entering: Vec<Inserted>,
     unindexed: Vec<(SubTransactionId, Inserted)>,
-    /// The start of the last statement with a request, and for how many locks that has asked in each scope.
+    /// The start of the last statement that made a request, and how many locks it has asked for in each scope.
     asked: (pg_sys::TimestampTz, HashMap<u64, usize>),
     grant: Option<Grant>,
 }
@@ -60,7 +60,7 @@ pub fn install() {
     pg::on_subtransaction_abort(on_subtransaction_abort);
 }
 
-/// Numbers also rise from one process to the next in the same slot.
+/// Starts from the clock, so that the numbers keep rising when another process reuses the slot.
 pub fn next_number() -> u64 {
     LAST_NUMBER.set((LAST_NUMBER.get() + 1).max(crate::mesh::flow::now_us()));
     LAST_NUMBER.get()
@@ -92,7 +92,7 @@ pub fn announce(locks: &[Lock]) -> usize {
             if !state.tables.iter().rev().any(|it| it.0 == table) {
                 state
                     .tables
-                    .push((table, name.commits, slot.tables.insert(table)));
+                    .push((table, name.commit_hash, slot.tables.insert(table)));
             }
             state
                 .entering
@@ -127,7 +127,8 @@ pub fn has_reservation(name: &Name) -> bool {
     })
 }
 
-/// Does a reservation cover an announced lock? One of advisory locks serves only while it is usable, because no watch stays for those.
+/// Does a reservation cover an announced lock? The transaction then keeps relying on it. A reservation of advisory locks is the exception:
+/// it counts only while it is usable, because no watch remains for those.
 pub fn use_reservation(name: &Name) -> bool {
     has_reservation(name) || {
         let usable = name
@@ -143,7 +144,7 @@ pub fn use_reservation(name: &Name) -> bool {
 }
 
 /// Shows granters that the transaction holds a lock which they can't look up.
-pub fn show_lock(lock: &Lock) {
+pub fn publish_unindexed_lock(lock: &Lock) {
     if let Some(bits) = own_slot()
         .unindexed
         .insert(with_mode(lock.name.hash, lock.mode))
@@ -169,7 +170,7 @@ pub fn is_granted(locks: &[&Lock], author: Option<Node>) -> bool {
     })
 }
 
-/// Counts a request, and returns the narrowest scopes in which this statement has asked for many rows. A row has `width` locks.
+/// Counts a request, and returns the narrowest scopes in which this statement has asked for many rows. `width` is the locks per row.
 pub fn bulk_scopes(locks: &[&Lock], width: usize) -> Vec<Rows> {
     let statement = pg::statement_start();
     STATE.with_borrow_mut(
@@ -205,12 +206,12 @@ pub fn bulk_scopes(locks: &[&Lock], width: usize) -> Vec<Rows> {
     )
 }
 
-/// The last grant then lasts until its (sub)transaction ends.
+/// Makes the last grant last until its (sub)transaction ends: [`release_last_grant`] no longer releases it.
 pub fn keep_last_grant() {
     STATE.with_borrow_mut(|state| state.grant = None);
 }
 
-/// Releases the last grant, whose locks the transaction has not taken, or needs no grant for any more.
+/// Releases the last grant. Call it if the transaction has not taken those locks, or no longer needs a grant for them.
 pub fn release_last_grant() {
     if let Some(grant) = STATE.with_borrow_mut(|state| state.grant.take()) {
         release(grant.number, 0, false);
@@ -341,10 +342,10 @@ fn on_transaction(event: XactEvent::Type) {
         _ => return,
     };
     let tables = STATE.with_borrow_mut(|state| std::mem::take(&mut state.tables));
-    for (_, commits, _) in &tables {
+    for (_, commit_hash, _) in &tables {
         shared()
             .last_commits
-            .at(*commits)
+            .at(*commit_hash)
             .fetch_max(position, SeqCst);
     }
     release_since(0, position, event == XactEvent::XACT_EVENT_PREPARE);

@@ -1,10 +1,11 @@
 //! Locks a row's entries in unique indexes and exclusion constraints, between its write to the heap and those to the indexes.
 //!
-//! The lock only orders. After the wait this node has the other's row, and PostgreSQL's own check finds it.
+//! The lock only orders the writers. After the wait this node has the other node's row, and PostgreSQL's own check finds the duplicate.
 
 use super::acquire::{self, Lock};
-use super::generated::{self, Numbered};
-use super::names::{self, KEY_BYTES_MAX, Kind, Space};
+use super::generated::{self, SequenceColumn};
+use super::names::{self, KEY_BYTES_MAX, Kind, LockSpace};
+use crate::mesh::stable_hash::stable_hash;
 use crate::pg::index::{self, KeyColumn, Slot};
 use crate::pg::scratch::Scratch;
 use crate::pg::version::Version;
@@ -15,13 +16,14 @@ use pgrx::pg_sys::{self, Datum, ItemPointerData, LockWaitPolicy, Oid};
 
 /// A table's unique indexes and exclusion constraints, in an order that is the same on all nodes.
 pub struct UniqueValues {
-    space: Space,
-    indexes: Vec<(ValueIndex, Option<Numbered>)>,
+    space: LockSpace,
+    indexes: Vec<(ValueIndex, Option<SequenceColumn>)>,
 }
 
 struct ValueIndex {
     oid: Oid,
-    /// Begins the key of each entry. It follows from the columns, because a renamed index invalidates no table.
+    /// The prefix of each entry's key. It derives from the columns, not the index's name, because renaming an index
+    /// doesn't invalidate the table's cache entry.
     tag: [u8; 5],
     parts: Vec<Part>,
     /// The columns that decide the entry; `None` for all.
@@ -32,7 +34,7 @@ struct ValueIndex {
 }
 
 struct Part {
-    /// In the table; 0 for an expression.
+    /// The column's number in the table; 0 for an expression.
     number: i16,
     key: KeyColumn,
     /// The index's column, if values are named by their bytes. Otherwise they are named by their hash, or not at all.
@@ -59,7 +61,7 @@ impl ValueIndex {
         };
         let numbers = index.key_columns().to_vec();
         let part = |((position, number), key): ((i16, &i16), KeyColumn)| {
-            let is_hashed = !pg::has_local_values(key.type_oid);
+            let is_hashed = !pg::values_contain_oids(key.type_oid);
             let is_exact = |it: &Column| {
                 it.type_oid == key.type_oid
                     && (key.is_exact && is_hashed || pg::is_enum(key.type_oid))
@@ -76,11 +78,10 @@ impl ValueIndex {
             .zip(index::key_columns(table, &index))
             .map(part)
             .collect();
-        let names: Vec<_> = numbers
+        let names = numbers
             .iter()
-            .map(|it| column(table, *it).map(|it| it.name))
-            .collect();
-        let [a, b, c, d, ..] = names::hash_any((names, indisexclusion)).to_le_bytes();
+            .map(|it| column(table, *it).map(|it| it.name.into_bytes()));
+        let [a, b, c, d, ..] = stable_hash(indisexclusion.into(), names).to_le_bytes();
         Some(ValueIndex {
             oid,
             tag: [1, a, b, c, d],
@@ -100,7 +101,12 @@ impl ValueIndex {
     }
 
     /// `None` if the row has no entry that can conflict.
-    fn lock_of(&self, space: &Space, numbered: Option<&Numbered>, row: Slot) -> Option<Lock> {
+    fn lock_of(
+        &self,
+        space: &LockSpace,
+        sequence_column: Option<&SequenceColumn>,
+        row: Slot,
+    ) -> Option<Lock> {
         let name = |entry: &[Option<Datum>]| {
             (self.has_equal_nulls || !entry.contains(&None)).then_some(())?;
             let parts: Vec<Vec<u8>> = self
@@ -114,9 +120,9 @@ impl ValueIndex {
                     && generated::may_be_random(part.key.type_oid)
                     && bytes.get(4..).is_some_and(generated::is_random)
             };
-            let is_own = numbered
+            let is_own = sequence_column
                 .is_some_and(|it| entry[it.position].is_some_and(|value| it.is_own(value)))
-                || numbered.is_none() && self.parts.iter().zip(&parts).any(is_random);
+                || sequence_column.is_none() && self.parts.iter().zip(&parts).any(is_random);
             Some(Lock {
                 name: space.name(self.key_of(parts)),
                 mode: Mode::Update,
@@ -136,7 +142,7 @@ impl ValueIndex {
         }
     }
 
-    /// A hashed key keeps its first column apart, so that a node can reserve it.
+    /// If the key is hashed, its first column gets a separate hash, so that a node can still reserve a value of that column.
     fn key_of(&self, mut parts: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
         parts[0].splice(0..0, self.tag);
         if self.parts.iter().all(|it| it.exact.is_some())
@@ -148,7 +154,7 @@ impl ValueIndex {
         [first, rest]
             .into_iter()
             .filter(|it| !it.is_empty())
-            .map(|it| names::hashed_part(names::hash_any(it)))
+            .map(|it| names::hashed_part(stable_hash(0, it.iter().map(Some))))
             .collect()
     }
 
@@ -208,7 +214,7 @@ fn read_indexes(table: &Relation) -> Vec<ValueIndex> {
 impl UniqueValues {
     fn read(table: &Relation) -> UniqueValues {
         let with_sequence = |index: ValueIndex| {
-            let numbered = Numbered::find(
+            let sequence_column = SequenceColumn::find(
                 table,
                 &index
                     .parts
@@ -216,7 +222,7 @@ impl UniqueValues {
                     .map(|it| (it.number, it.key.type_oid))
                     .collect::<Vec<_>>(),
             );
-            (index, numbered)
+            (index, sequence_column)
         };
         UniqueValues {
             space: Kind::Value.in_table(table.oid()),
@@ -225,7 +231,7 @@ impl UniqueValues {
     }
 }
 
-/// Call it when the heap has taken these rows. `old` is the place of the version that an update has replaced.
+/// Call it after the heap has stored these rows. `old` is the TID of the version that an update has replaced.
 pub fn lock_entries(table: &Relation, rows: &[Slot], old: Option<ItemPointerData>) {
     let Some(locked) = acquire::locked_table(table) else {
         return;
@@ -239,8 +245,8 @@ pub fn lock_entries(table: &Relation, rows: &[Slot], old: Option<ItemPointerData
                 old.as_ref()
                     .is_none_or(|old| index.may_differ(old.row(), *row))
             });
-            locks.extend(changed.filter_map(|(index, numbered)| {
-                index.lock_of(&unique.space, numbered.as_ref(), *row)
+            locks.extend(changed.filter_map(|(index, sequence_column)| {
+                index.lock_of(&unique.space, sequence_column.as_ref(), *row)
             }));
         }
         (locks, unique.indexes.len())

@@ -11,6 +11,9 @@ unsafe extern "C" {
     fn pg_encoding_verifymbstr(encoding: c_int, text: *const c_char, length: c_int) -> c_int;
 }
 
+/// A home's commits write several arrays and objects for each row. Most are smaller than this.
+const USUAL_BYTES: usize = 256;
+
 pub type Json = Vec<u8>;
 
 pub fn null() -> Json {
@@ -33,7 +36,13 @@ pub fn lsn(lsn: u64) -> Json {
 
 /// Leaves out the bytes of characters that were cut. No server encoding has ASCII bytes within a character.
 pub fn text(text: impl AsRef<[u8]>) -> Json {
-    let (mut rest, mut json) = (text.as_ref(), vec![b'"']);
+    let mut json = Vec::with_capacity(text.as_ref().len() + 2);
+    push_text(&mut json, text.as_ref());
+    json
+}
+
+fn push_text(json: &mut Json, mut rest: &[u8]) {
+    json.push(b'"');
     while !rest.is_empty() {
         // SAFETY: the function reads so many bytes, and returns how many are valid.
         let valid = unsafe {
@@ -49,18 +58,33 @@ pub fn text(text: impl AsRef<[u8]>) -> Json {
         rest = rest.get(valid + 1..).unwrap_or_default();
     }
     json.push(b'"');
-    json
 }
 
 pub fn array(items: impl IntoIterator<Item = Json>) -> Json {
-    let items: Vec<_> = items.into_iter().collect();
-    [b"[", items.join(&b',').as_slice(), b"]"].concat()
+    enclose(*b"[]", items, |json, item| json.extend(item))
 }
 
 pub fn object<N: AsRef<[u8]>>(fields: impl IntoIterator<Item = (N, Json)>) -> Json {
-    let field = |(name, value): (N, Json)| [text(name), value].join(&b':');
-    let fields: Vec<_> = fields.into_iter().map(field).collect();
-    [b"{", fields.join(&b',').as_slice(), b"}"].concat()
+    enclose(*b"{}", fields, |json, (name, value)| {
+        push_text(json, name.as_ref());
+        json.push(b':');
+        json.extend(value);
+    })
+}
+
+fn enclose<T>(
+    [open, close]: [u8; 2],
+    items: impl IntoIterator<Item = T>,
+    push: impl Fn(&mut Json, T),
+) -> Json {
+    let mut json = Vec::with_capacity(USUAL_BYTES);
+    json.push(open);
+    for (place, item) in items.into_iter().enumerate() {
+        json.extend((place > 0).then_some(b','));
+        push(&mut json, item);
+    }
+    json.push(close);
+    json
 }
 
 /// As a value of the type `text`.

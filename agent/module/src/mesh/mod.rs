@@ -28,6 +28,7 @@ pub mod rule;
 pub mod schema_version;
 pub mod scope;
 pub mod spool;
+pub mod stable_hash;
 pub mod streams;
 pub mod termination;
 pub mod unreadable;

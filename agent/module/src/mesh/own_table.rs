@@ -17,7 +17,7 @@ fn open(name: &CStr, lock: u32) -> Option<OpenRelation> {
     pg::is_superuser(table.class().relowner).then_some(table)
 }
 
-/// `None` also if the lock isn't free. It lasts until the end of the transaction.
+/// `None` if the table is missing, or the lock isn't free. The lock lasts until the end of the transaction.
 pub fn open_if_unlocked(name: &CStr, lock: u32) -> Option<OpenRelation> {
     let oid = pg::relation_oid(worker::own_schema(), name);
     pg::try_lock_relation(oid, lock).then(|| open(name, pg_sys::NoLock))?

@@ -1,5 +1,6 @@
-//! Keeps `pg_read_all_data` and `pg_write_all_data` out of the tables and sequences of pgaa and pglogical. Those have copies of rows that row
-//! security protects, and statements that the other nodes run. A privilege that an administrator has granted on one still holds.
+//! Keeps `pg_read_all_data` and `pg_write_all_data` out of the tables and sequences of pgaa and pglogical. These tables
+//! contain copies of rows that row security protects, and statements that the other nodes run. A privilege that an
+//! administrator has granted explicitly still applies.
 
 use super::own_function::call_typed;
 use super::own_schema::is_own_relation;

@@ -93,7 +93,7 @@ pub fn visible_position(origin: u16) -> u64 {
     visible.max(of_origin(origin).reached.load(SeqCst))
 }
 
-/// A snapshot that sees this local transaction sees all that [`visible_position`] has returned before. 0 stands for any snapshot.
+/// A snapshot that sees this local transaction also sees all commits up to any earlier [`visible_position`]. 0 means that any snapshot does.
 pub fn last_xid(origin: u16) -> u32 {
     of_origin(origin).last_xid.load(SeqCst)
 }

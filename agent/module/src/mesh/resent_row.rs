@@ -12,7 +12,7 @@ pub const PREFIX: &CStr = c"pgaa.resent_row";
 pub enum Kind {
     Update,
     Delete,
-    /// The consumer may lack the row.
+    /// A delete and an insert, because the consumer may lack the row.
     Replace,
     /// A delete, after which the consumer gets no change of the row until another message.
     Withhold,
@@ -37,7 +37,7 @@ pub struct ResentRow {
     pub columns: Vec<i16>,
     /// The types of those columns, which are the key's.
     pub types: Vec<u32>,
-    /// The key as it was queued. An equal one may have another text.
+    /// The key as it was queued. An equal key may have a different text.
     pub key: Vec<u8>,
     pub row: Option<Vec<u8>>,
 }

@@ -37,7 +37,7 @@ impl Change {
 
 thread_local! {
     static INVALIDATIONS: Cell<u64> = const { Cell::new(0) };
-    /// The last result of [`current_version`], with that count.
+    /// The last result of [`current_version`], with the count of invalidations at that time.
     static CURRENT: Cell<Option<(u64, String)>> = const { Cell::new(None) };
 }
 

@@ -147,8 +147,8 @@ pub fn is_application() -> bool {
         && !IS_MESH.with(|known| *known.get_or_init(is_mesh_connection))
 }
 
-/// Sessions of clients do, and background workers such as pg_cron's jobs. Its launcher only logs them, and a parallel worker
-/// is covered by its leader.
+/// True for clients' sessions, and for background workers such as pg_cron's jobs. pg_cron's launcher only logs the jobs, and a parallel
+/// worker is covered by its leader.
 fn runs_applications() -> bool {
     let is_foreign = |name: &[u8]| {
         !name.starts_with(b"pglogical_")

@@ -199,7 +199,7 @@ pub fn partition_ancestors(table: Oid) -> Vec<Oid> {
 }
 
 /// A table with its partitions and other children, at any depth. Takes no lock.
-pub fn with_heirs(table: Oid) -> Vec<Oid> {
+pub fn with_descendants(table: Oid) -> Vec<Oid> {
     unsafe extern "C-unwind" {
         fn find_all_inheritors(
             parent: Oid,
@@ -217,7 +217,7 @@ pub fn with_heirs(table: Oid) -> Vec<Oid> {
 }
 
 /// These tables, and those that refer to them directly or through others.
-pub fn with_referring(mut tables: Vec<Oid>) -> Vec<Oid> {
+pub fn with_referencing_tables(mut tables: Vec<Oid>) -> Vec<Oid> {
     loop {
         // SAFETY: both are lists of OIDs. The result has none of the arguments.
         let more: Vec<Oid> = unsafe {
@@ -242,7 +242,7 @@ pub fn table_of(relation: Oid) -> Oid {
 }
 
 /// Does the current role own this relation, or have one of these privileges on it?
-pub fn has_right(relation: Oid, privileges: u32) -> bool {
+pub fn owns_or_has_privilege(relation: Oid, privileges: u32) -> bool {
     // SAFETY: catalog lookups. The key of this cache is an OID, and its rows have this type.
     unsafe {
         CacheEntry::find(SysCacheIdentifier::RELOID, relation).is_some_and(|row| {
@@ -259,7 +259,7 @@ pub fn has_right(relation: Oid, privileges: u32) -> bool {
 }
 
 /// Is it an array, a range, a composite or an enum that isn't built in? Such values contain OIDs, which differ between servers.
-pub fn has_local_values(type_oid: Oid) -> bool {
+pub fn values_contain_oids(type_oid: Oid) -> bool {
     // SAFETY: catalog lookups.
     type_oid.to_u32() >= pg_sys::FirstGenbkiObjectId
         && unsafe {
@@ -274,7 +274,7 @@ pub fn is_enum(type_oid: Oid) -> bool {
 }
 
 /// Calls a function that takes an OID, and returns a boolean that is never null. Needs a snapshot.
-pub fn holds_for(function: Oid, object: Oid) -> bool {
+pub fn call_predicate(function: Oid, object: Oid) -> bool {
     // SAFETY: the argument is passed by value.
     unsafe { pg_sys::OidFunctionCall1Coll(function, Oid::INVALID, object.into()) }.value() != 0
 }
@@ -307,7 +307,7 @@ pub fn is_member(user: Oid, role: Oid) -> bool {
 }
 
 /// The names of these roles, and of all that they may be members of, directly or not.
-pub fn names_with_groups(roles: &[Oid]) -> BTreeSet<CString> {
+pub fn names_with_parent_roles(roles: &[Oid]) -> BTreeSet<CString> {
     let (mut seen, mut open) = (BTreeSet::new(), roles.to_vec());
     open.push(pg_sys::ROLE_PG_DATABASE_OWNER.into());
     let mut names = BTreeSet::new();

@@ -29,7 +29,7 @@ unsafe extern "C-unwind" {
 /// Ends the transaction, so that it holds back no vacuum, and begins `COPY` in both directions. The running statement MUST NOT return.
 /// Any error ends the session from now on.
 pub fn begin_copy_without_transaction() {
-    // SAFETY: the frames below are never used again. Those of PL/pgSQL no longer describe errors.
+    // SAFETY: the callers' frames are never used again. PL/pgSQL's error context callbacks, which point into them, are cleared.
     unsafe {
         pg_sys::ExitOnAnyError = true;
         pg_sys::error_context_stack = std::ptr::null_mut();

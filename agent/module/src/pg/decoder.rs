@@ -1,6 +1,6 @@
 //! Drives the logical decoding of a WAL sender, and stands between it and its output plug-in.
 //!
-//! The plug-in sees shifted positions, and no transaction that has no change for it.
+//! The plug-in sees positions with the feed's term added, and doesn't see transactions that have no change for it.
 
 use super::{OpenRelation, Relation, Row};
 use pgrx::pg_sys::ReorderBufferChangeType::{
@@ -31,16 +31,16 @@ pub struct Hooks {
     pub after_record: fn(u64) -> bool,
     /// Takes an `XLogData` message, and the end of the record that has caused it.
     pub send: fn(&mut [u8], u64),
-    /// The plug-in is busy with changes that it doesn't send.
+    /// Called while the plug-in is busy with changes that it doesn't send.
     pub on_progress: fn(),
     /// Are the current transaction's changes of this table left out?
     pub hides_table: fn(&Relation) -> bool,
     /// The deletes that precede the next change of this table.
-    pub deletes_before: fn(&Relation) -> Vec<Changes>,
+    pub deletes_before: fn(&Relation) -> Vec<InjectedChanges>,
     /// Takes an insert or an update: the old row if the WAL has it, the new one, and whether it is an insert.
     pub treatment: fn(Option<Row>, Row, bool) -> Treatment,
     /// Takes a logical message. Returns the changes that replace it.
-    pub replace_message: fn(&CStr, &[u8]) -> Option<Vec<Changes>>,
+    pub replace_message: fn(&CStr, &[u8]) -> Option<Vec<InjectedChanges>>,
 }
 
 /// What the plug-in gets of a row's change.
@@ -53,15 +53,15 @@ pub enum Treatment {
     Withhold,
 }
 
-/// Changes of one row that no heap record has.
-pub struct Changes {
+/// Changes of one row that the module adds to the stream. No heap record in the WAL has them.
+pub struct InjectedChanges {
     pub table: pg_sys::Oid,
     pub kinds: &'static [ChangeKind],
     /// From [`Row::flatten`], for the table's definition in the current transaction.
     pub tuple: Vec<u8>,
 }
 
-impl Changes {
+impl InjectedChanges {
     /// Works on the row. `None` if its table is gone.
     pub fn with_row<T>(&self, work: impl FnOnce(Row) -> T) -> Option<T> {
         let table = OpenRelation::cached(self.table)?;
@@ -134,12 +134,12 @@ impl Decoder {
         }
     }
 
-    /// Whether the plug-in gets the transaction of the current record, if that is a commit.
+    /// If the current record is a commit, sets whether its transaction is hidden from the plug-in.
     pub fn set_skipped(self, skips: bool) {
         current().skips.set(skips);
     }
 
-    /// Shows the current record as one of this server.
+    /// Clears the current record's replication origin, so that it looks like a local write.
     pub fn hide_origin(self) {
         // SAFETY: the reader has decoded a record.
         unsafe { (*(*(*self.0).reader).record).record_origin = 0 };
@@ -237,8 +237,9 @@ unsafe extern "C-unwind" fn is_filtered(context: *mut LogicalDecodingContext, or
         .is_some_and(|run| run.skips.get() || by_plugin(run))
 }
 
-/// Calls the plug-in within a transaction, which begins now if it hasn't yet. The reorder buffer needs the real positions again
-/// afterwards. An error leaves all three shifted alike, which its clean-up tolerates.
+/// Calls the plug-in, after its `begin` callback if this is the transaction's first call. The transaction's three
+/// positions are shifted only during the call, because the reorder buffer needs the real ones. An error leaves all
+/// three shifted alike, which the buffer's clean-up tolerates.
 ///
 /// # Safety
 ///
@@ -443,7 +444,7 @@ unsafe extern "C-unwind" fn on_message(
 unsafe fn send_changes(
     context: *mut LogicalDecodingContext,
     transaction: *mut ReorderBufferTXN,
-    all: &[Changes],
+    all: &[InjectedChanges],
     position: u64,
 ) {
     for changes in all {

@@ -9,7 +9,7 @@ use std::cell::Cell;
 use std::ffi::{c_int, c_void};
 use std::ptr::null_mut;
 
-/// The collation of such a call. None has this OID, so SQL can't imitate it.
+/// The collation that marks a `nextval()` call for an identity column. No real collation has this OID, so SQL can't imitate it.
 const OWN_CALL: Oid = Oid::from_u32(1);
 
 type Visit<T> = unsafe extern "C-unwind" fn(*mut Node, *mut c_void) -> T;
@@ -113,7 +113,7 @@ pub unsafe fn replace_in_query(query: *mut Query) -> *mut Query {
     unsafe {
         let writes = (*query).resultRelation != 0 || (*query).hasModifyingCTE;
         if writes && has_identity(query.cast(), null_mut()) {
-            replaced(query.cast(), null_mut()).cast()
+            replace_identities(query.cast(), null_mut()).cast()
         } else {
             query
         }
@@ -131,13 +131,13 @@ unsafe extern "C-unwind" fn has_identity(node: *mut Node, context: *mut c_void) 
     }
 }
 
-unsafe extern "C-unwind" fn replaced(node: *mut Node, context: *mut c_void) -> *mut Node {
+unsafe extern "C-unwind" fn replace_identities(node: *mut Node, context: *mut c_void) -> *mut Node {
     // SAFETY: each node is read as its tag says.
     unsafe {
         node.as_ref().map_or(node, |it| match it.type_ {
             NodeTag::T_NextValueExpr => call_for(&*node.cast()).cast(),
-            NodeTag::T_Query => query_tree_mutator_impl(node, replaced, context, 0),
-            _ => expression_tree_mutator_impl(node, replaced, context),
+            NodeTag::T_Query => query_tree_mutator_impl(node, replace_identities, context, 0),
+            _ => expression_tree_mutator_impl(node, replace_identities, context),
         })
     }
 }
@@ -183,7 +183,7 @@ fn replace_in_cache(table: &Relation) {
     // cache frees it. The cache's reference passes from the original to the copy.
     unsafe {
         let call = |it: &&pg_sys::FormData_pg_attribute| {
-            replaced(
+            replace_identities(
                 pg_sys::build_column_default(table.as_ptr(), it.attnum.into()),
                 null_mut(),
             )

@@ -1,4 +1,4 @@
-//! Takes a table's lock without waiting for its holders, and decides who else passes it.
+//! Takes a table's lock without waiting for its holders, and lets chosen processes acquire conflicting locks anyway.
 //!
 //! PostgreSQL has no lock that stops sessions before they parse a statement, and lets replication through. The process that holds
 //! such a lock MUST NOT rely on it to exclude anybody.
@@ -6,7 +6,7 @@
 use super::{patch, processes};
 use pgrx::pg_sys::{self, LOCKMODE, LOCKTAG, Oid, PGPROC, ProcWaitStatus};
 
-/// Replaces the table of conflicts for a moment, in this process.
+/// [`force`] briefly substitutes this for PostgreSQL's lock conflict table, in this process only.
 static NO_CONFLICTS: [pg_sys::LOCKMASK; pg_sys::MAX_LOCKMODES as usize] = [0; _];
 
 pub fn relation_tag(relation: Oid) -> LOCKTAG {
@@ -86,7 +86,7 @@ pub fn release_all() {
 }
 
 /// A process that waited for a relation of this database a moment ago.
-pub struct Queued {
+pub struct QueuedProcess {
     pub pid: i32,
     /// The leader of its parallel query, or else itself.
     pub leader: i32,
@@ -96,7 +96,7 @@ pub struct Queued {
     process: *mut PGPROC,
 }
 
-pub fn all_queued() -> impl Iterator<Item = Queued> {
+pub fn all_queued() -> impl Iterator<Item = QueuedProcess> {
     let read = |place: usize| {
         let process = processes::entry(place);
         // SAFETY: aligned reads of these fields are atomic, and the pointers stay in shared memory. WAL senders have the last places.
@@ -107,7 +107,7 @@ pub fn all_queued() -> impl Iterator<Item = Queued> {
                 tag.locktag_field2.into(),
                 (&raw const (*process).lockGroupLeader).read_volatile(),
             );
-            is_relation(&tag, relation).then(|| Queued {
+            is_relation(&tag, relation).then(|| QueuedProcess {
                 pid: processes::pid_at(place),
                 leader: leader
                     .as_ref()
@@ -129,8 +129,8 @@ fn is_relation(tag: &LOCKTAG, relation: Oid) -> bool {
     fields(tag) == fields(&relation_tag(relation))
 }
 
-impl Queued {
-    /// Grants its lock, unless that conflicts with another holder than this process.
+impl QueuedProcess {
+    /// Grants the awaited lock, unless it conflicts with a holder other than the calling process.
     pub fn pass(&self) {
         let tag = relation_tag(self.relation);
         let own: Vec<usize> = (1..=pg_sys::AccessExclusiveLock)

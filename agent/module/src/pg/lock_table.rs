@@ -1,10 +1,10 @@
-//! Reads the table of heavyweight locks. That blocks all other users of it for a moment.
+//! Reads PostgreSQL's table of heavyweight locks. Each read briefly blocks all other users of that table.
 
 use super::scratch::Scratch;
 use pgrx::pg_sys::{self, Oid};
 
 /// A process's locks on one object of this database.
-pub struct Locked<T> {
+pub struct ProcessLocks<T> {
     pub object: T,
     /// 0 for a prepared transaction.
     pub pid: i32,
@@ -14,9 +14,9 @@ pub struct Locked<T> {
     pub awaited: u32,
 }
 
-pub type RelationLock = Locked<Oid>;
+pub type RelationLock = ProcessLocks<Oid>;
 
-impl<T> Locked<T> {
+impl<T> ProcessLocks<T> {
     /// The strongest mode that it holds; 0 for none.
     pub fn strongest(&self) -> u32 {
         self.modes.checked_ilog2().unwrap_or(0)
@@ -34,7 +34,7 @@ pub fn relation_locks() -> Vec<RelationLock> {
 }
 
 /// Each with the three numbers that name it.
-pub fn advisory_locks() -> Vec<Locked<[u32; 3]>> {
+pub fn advisory_locks() -> Vec<ProcessLocks<[u32; 3]>> {
     read_locks(pg_sys::LockTagType::LOCKTAG_ADVISORY, |tag| {
         [
             tag.locktag_field2,
@@ -47,11 +47,11 @@ pub fn advisory_locks() -> Vec<Locked<[u32; 3]>> {
 fn read_locks<T>(
     kind: pg_sys::LockTagType::Type,
     object: fn(&pg_sys::LOCKTAG) -> T,
-) -> Vec<Locked<T>> {
+) -> Vec<ProcessLocks<T>> {
     let parse = |it: &pg_sys::LockInstanceData| {
         let is_wanted = u32::from(it.locktag.locktag_type) == kind
             && it.locktag.locktag_field1 == super::database_oid().to_u32();
-        is_wanted.then(|| Locked {
+        is_wanted.then(|| ProcessLocks {
             object: object(&it.locktag),
             pid: it.pid,
             modes: it.holdMask.cast_unsigned(),

@@ -96,7 +96,8 @@ fn entry_count() -> usize {
     unsafe { pg_sys::MaxBackends as usize + UNUSED_ENTRIES }
 }
 
-/// Call it before [`listeners`], where an error is allowed. PostgreSQL exports no address, but finds one by name, and compares the size.
+/// Call it before [`listeners`], where an error is allowed. PostgreSQL doesn't export the queue's address, but `ShmemInitStruct()` finds it
+/// by name, and checks its size.
 pub fn find_queue() {
     if !QUEUE.get().is_null() {
         return;

@@ -14,7 +14,7 @@ pub struct Unplanned<'a> {
 }
 
 impl Unplanned<'_> {
-    /// `None` unless it reads exactly one.
+    /// The relation that the query reads. `None` unless there is exactly one.
     pub fn only_relation(&self) -> Option<Oid> {
         // SAFETY: the list has range table entries.
         unsafe {
@@ -25,7 +25,7 @@ impl Unplanned<'_> {
         }
     }
 
-    /// Makes it return constants that are passed by value, if its columns have their types.
+    /// Makes the query return these pass-by-value constants, if their types match those of its columns.
     pub fn replace_columns(&self, constants: &[(Oid, Datum)]) {
         // SAFETY: the list has target entries, and each keeps its type.
         unsafe {
@@ -53,7 +53,7 @@ unsafe extern "C-unwind" {
     ) -> *mut PlannedStmt;
 }
 
-/// `amend` sees each query. Identity columns then call `nextval()`.
+/// Installs the hook, which passes each query to `amend`, and then makes its identity columns call `nextval()`.
 pub fn install(amend: extern "C-unwind" fn(&Unplanned)) {
     // SAFETY: runs once, in the postmaster's only thread.
     unsafe {

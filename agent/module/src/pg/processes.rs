@@ -2,7 +2,7 @@
 
 use pgrx::pg_sys;
 
-/// It is known from the time when shared memory is requested.
+/// `MaxBackends`, which is set by the time that shared memory is requested.
 pub fn count() -> usize {
     // SAFETY: copies a variable of this process.
     unsafe { pg_sys::MaxBackends as usize }

@@ -20,7 +20,7 @@ unsafe extern "C-unwind" {
 const REMEMBERED_MIN: usize = 4096;
 
 thread_local! {
-    /// The last UUIDs of this session, and those before.
+    /// Two generations of this session's recent UUIDs, the newer one first.
     static RANDOM: RefCell<[HashSet<u128>; 2]> = RefCell::default();
 }
 

@@ -4,7 +4,7 @@ use pgrx::pg_sys::{self, GucContext};
 use std::ffi::c_int;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-/// At first too, because a signal may have come before its handler.
+/// Initially true, because a signal may have arrived before its handler was installed.
 static IS_RELOAD_PENDING: AtomicBool = AtomicBool::new(true);
 
 /// Makes this process reload its settings after `SIGHUP`.

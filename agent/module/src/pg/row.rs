@@ -174,7 +174,7 @@ impl<'a> Row<'a> {
 
     /// `None` for null, and if the table has no such column.
     pub fn datum(self, column: i16) -> Option<Datum> {
-        // Not heap_getattr(), which calls a function that earlier minor versions lack. That checks only composite values.
+        // pgrx's heap_getattr() calls heap_datum_check(), which earlier minor versions lack. That function checks only composite values.
         unsafe extern "C-unwind" {
             fn heap_attisnull(row: pg_sys::HeapTuple, column: i32, all: pg_sys::TupleDesc) -> bool;
             fn nocachegetattr(row: pg_sys::HeapTuple, column: i32, all: pg_sys::TupleDesc)

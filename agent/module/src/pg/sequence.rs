@@ -50,7 +50,7 @@ pub fn read_state(sequence: &Relation) -> [i64; 3] {
     })
 }
 
-/// The state of a sequence. One process at a time has it, while others may draw values.
+/// A sequence's counter, locked so that only one process at a time moves it. Other processes may still draw values.
 pub struct Counter {
     sequence: OpenRelation,
     pub limits: Definition,
@@ -69,7 +69,7 @@ impl Counter {
         self.sequence.name().to_string_lossy().into_owned()
     }
 
-    /// The next value that it would give. At its end that lies beyond the limits.
+    /// The value that `nextval()` would return next. If the sequence is exhausted, the result lies beyond its limits.
     pub fn next(&self) -> i128 {
         let [last, _, is_called] = read_state(&self.sequence);
         let Definition {
@@ -87,13 +87,13 @@ impl Counter {
         }
     }
 
-    /// A value beyond the limits ends the sequence.
+    /// A value beyond the limits leaves the sequence exhausted.
     pub fn set_next(&self, next: i128) {
         let within = self.within_limits(next);
         self.set(within, i128::from(within) != next);
     }
 
-    /// Counts all values up to this one as given.
+    /// Marks all values up to this one as used.
     pub fn advance_beyond(&self, given: i64) {
         if (i128::from(given) - self.next()) * i128::from(self.limits.increment.signum()) >= 0 {
             self.set(self.within_limits(given.into()), true);
@@ -104,7 +104,8 @@ impl Counter {
         value.clamp(self.limits.min.into(), self.limits.max.into()) as i64
     }
 
-    /// The current role may only have the privilege to draw values. After an error the rollback restores it.
+    /// Calls `setval()` as a superuser, because the current role may only be allowed to draw values. After an error the
+    /// rollback restores the role.
     fn set(&self, value: i64, is_called: bool) {
         let (mut role, mut context) = (Oid::INVALID, 0);
         let arguments = [self.sequence.oid().into(), value.into(), is_called.into()].map(Some);

@@ -152,7 +152,7 @@ pub fn await_latch(time_ms: u64, event: u32) {
     pgrx::check_for_interrupts();
 }
 
-/// A prepared transaction commits in any session, even after a restart.
+/// Are prepared transactions enabled? One can then commit in any session, even after a restart.
 pub fn may_have_prepared() -> bool {
     unsafe extern "C" {
         static max_prepared_xacts: std::ffi::c_int;
@@ -235,7 +235,7 @@ pub fn exit_process() -> ! {
     unsafe { proc_exit(0) }
 }
 
-/// Runs reads in a transaction that commits, so that the database's statistics show no rollback. For workers that an error ends.
+/// Runs `work` in a transaction that commits, so that the statistics count no rollback. Only for workers that exit on an error.
 pub fn in_committed_transaction<T>(work: impl FnOnce() -> T) -> T {
     // SAFETY: PostgreSQL raises an error if a transaction is open.
     unsafe { pg_sys::StartTransactionCommand() };
@@ -263,7 +263,7 @@ pub fn is_before_first_query() -> bool {
     }
 }
 
-/// Was this transaction running, or had it yet to begin, when the current one took its snapshot? False for 0.
+/// Was `xid` still running, or not yet started, when the current transaction took its snapshot? False for 0.
 pub fn snapshot_lacks(xid: u32) -> bool {
     // SAFETY: the snapshot is valid during the call.
     xid != 0 && unsafe { pg_sys::XidInMVCCSnapshot(xid.into(), pg_sys::GetTransactionSnapshot()) }

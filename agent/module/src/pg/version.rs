@@ -28,7 +28,7 @@ pub struct Version<'a> {
 /// Where the committed updates of a version lead.
 pub enum Newest<'a> {
     Live(Version<'a>),
-    /// This transaction has deleted the row; 0 if that is no longer known.
+    /// The row is deleted. Has the ID of the deleting transaction, or 0 if that is no longer known.
     Deleted(u32),
     /// The current transaction has replaced it.
     Replaced,
@@ -44,7 +44,7 @@ pub fn is_running(xid: u32) -> bool {
     unsafe { pg_sys::TransactionIdIsInProgress(xid.into()) }
 }
 
-/// In this order, as PostgreSQL requires.
+/// PostgreSQL requires the check for a running transaction before the lookup in the commit log.
 fn has_committed(xid: u32) -> bool {
     // SAFETY: the ID is from a version that vacuum has not removed, so its status is kept.
     !is_running(xid) && unsafe { pg_sys::TransactionIdDidCommit(xid.into()) }

@@ -18,7 +18,7 @@ pub fn end() -> u64 {
     }
 }
 
-/// The next record begins behind the header of a new page, where the previous one doesn't end.
+/// At a page boundary, the next record begins after the page's header, but the previous record ends before that header.
 fn end_of_previous(next: u64, segment_bytes: u64) -> u64 {
     match (next % segment_bytes, next % u64::from(pg_sys::XLOG_BLCKSZ)) {
         (SEGMENT_HEADER_BYTES, _) => next - SEGMENT_HEADER_BYTES,
@@ -52,7 +52,7 @@ pub fn flush(position: u64) -> u64 {
     position
 }
 
-/// Has the WAL writer do that soon.
+/// Asks the WAL writer to flush up to this position soon, without waiting for it.
 pub fn flush_later(position: u64) {
     // SAFETY: the function takes its own lock.
     unsafe { pg_sys::XLogSetAsyncXactLSN(position) };

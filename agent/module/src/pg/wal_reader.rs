@@ -53,7 +53,7 @@ impl WalReader {
 }
 
 impl Drop for WalReader {
-    /// Also after an error, which would leave its file open.
+    /// Also runs after an error, which would otherwise leave the segment's file open.
     fn drop(&mut self) {
         // SAFETY: nothing else has the reader.
         unsafe { pg_sys::XLogReaderFree(self.0) }

@@ -35,7 +35,7 @@ unsafe extern "C-unwind" {
     fn pq_buffer_remaining_data() -> isize;
 }
 
-/// Withholds the answer to `START_REPLICATION` until [`begin_stream`], so that the client sends no reply before. Call it once.
+/// Withholds the answer to `START_REPLICATION` until [`begin_stream`], so that the client sends no reply until then. Call it once.
 pub fn delay_streams(hooks: StreamHooks) {
     HOOKS.set(Some(hooks));
     // SAFETY: variables of this process. Both tables live as long as it does.

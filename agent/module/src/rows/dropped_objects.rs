@@ -87,7 +87,7 @@ unsafe extern "C-unwind" fn print_number(_call: Call, printed: Datum) -> Datum {
     text.map_or(printed, |it| unsafe { pg_sys::pstrdup(it.as_ptr()) }.into())
 }
 
-/// A name that consists of digits has quotes.
+/// Maps a text that is a number. It can't be an object's name, because a name that consists of digits is quoted.
 fn translate(text: &CStr, map: fn(&Numbers) -> &BTreeMap<u32, u32>) -> Option<u32> {
     let given: u32 = text.to_str().ok()?.parse().ok()?;
     if !IS_SENDING.get() && !scope::is_mesh_process() && !scope::is_mesh_connection() {
@@ -98,7 +98,8 @@ fn translate(text: &CStr, map: fn(&Numbers) -> &BTreeMap<u32, u32>) -> Option<u3
     map(&known).get(&given).copied()
 }
 
-/// A WAL sender can read it as a catalog table. In another database any role can create a schema with our name.
+/// A WAL sender can read the table because it is a user catalog table. Its owner is checked, because in another
+/// database any role can create a schema named `pgaa`.
 fn load_numbers(table: pg_sys::Oid) -> Option<Rc<Numbers>> {
     let table = OpenRelation::if_exists(table, pg_sys::AccessShareLock)
         .filter(|it| it.is_user_catalog() && pg::is_superuser(it.class().relowner))?;

@@ -185,7 +185,7 @@ fn on_transaction(event: XactEvent::Type) {
         slots_in(written).for_each(|slot| _ = slot.committing.fetch_add(1, SeqCst));
         return;
     }
-    // After an abort it is that of an earlier commit.
+    // After an abort this is the end of an earlier commit.
     let end = pg::wal::last_commit_end();
     for slot in slots_in(APPLIED.replace((Oid::INVALID, 0)).1) {
         slot.applied[origin_entry()].fetch_max(end, SeqCst);

@@ -75,7 +75,7 @@ impl Access {
         }
     }
 
-    /// See [`index::dirty_versions`]. It must have come from [`Access::by_index`].
+    /// See [`index::dirty_versions`]. `self` must have come from [`Access::by_index`] or [`Access::by_key`].
     pub fn dirty_versions(mut self, table: &Table) -> Vec<pg_sys::ItemPointerData> {
         let index = OpenRelation::index(self.index, pg_sys::AccessShareLock);
         for key in &mut self.keys {

@@ -76,7 +76,7 @@ const WRAPPERS: &[(u32, Function)] = &[
     (6429, random_uuids::version_7),
 ];
 
-/// These matter only for the constraints and defaults that replication evaluates, which are never compiled.
+/// These wrappers matter only for the constraints and defaults that replication evaluates, which are never JIT-compiled.
 const CONFINED: &[(u32, Function)] = &[
     (2077, confine::builtins::current_setting),
     (3294, confine::builtins::current_setting),

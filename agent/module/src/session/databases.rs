@@ -30,7 +30,7 @@ pub extern "C-unwind" fn refuse_unreplicated(statement: Tree) {
     .report(PgLogLevel::ERROR);
 }
 
-/// The agent names this library there once the node is a member: see `gate.rs`. It can be read in any database.
+/// The agent adds this library to `session_preload_libraries` once the node is a member: see `gate.rs`. Any database can read that.
 fn is_member() -> bool {
     let libraries = pg::read_setting(c"session_preload_libraries");
     libraries.windows(4).any(|part| part == b"pgaa")

@@ -13,7 +13,7 @@ pub fn install() {
             XactEvent::XACT_EVENT_PRE_COMMIT,
             XactEvent::XACT_EVENT_PRE_PREPARE,
         ];
-        if ends.contains(&event) && pg::has_written() && passes_gate() && is_draining() {
+        if ends.contains(&event) && pg::has_written() && bypasses_gate() && is_draining() {
             ereport!(
                 ERROR,
                 PgSqlErrorCode::ERRCODE_READ_ONLY_SQL_TRANSACTION,
@@ -24,12 +24,12 @@ pub fn install() {
     });
 }
 
-fn passes_gate() -> bool {
+fn bypasses_gate() -> bool {
     scope::is_application()
         && (pg::backend_type() != BackendType::B_BACKEND || pg::is_superuser(pg::login_user()))
 }
 
-/// The lock lasts until the commit, so the agent's own one waits for all transactions that have passed.
+/// The table's lock lasts until the commit, so the agent's conflicting lock waits for all transactions that have passed this check.
 fn is_draining() -> bool {
     KeyedTable::open(c"drain", pg_sys::RowExclusiveLock)
         .is_some_and(|table| Scan::latest(table.relation()).next_row().is_some())

@@ -81,7 +81,7 @@ fn on_transaction(event: XactEvent::Type) {
 fn log_commit(kind: u64, records: u64) {
     let shared = flow::shared_state();
     let logged = shared.logged_commit(shared.commits.fetch_add(1, Relaxed));
-    // After `COMMIT PREPARED` it is this commit's too.
+    // `COMMIT PREPARED` also sets this position.
     logged.end.store(pg::wal::last_commit_end(), Relaxed);
     logged.kind.store(kind, Relaxed);
     logged.records.store(records, Relaxed);

@@ -14,8 +14,8 @@ fn is_member_behind() -> bool {
     call_typed(c"is_member_behind", []).is_some_and(|it| it.value() != 0)
 }
 
-/// PostgreSQL discards the commit times before the lowest `relfrozenxid`. So one table, which never changes, keeps its own. It is frozen
-/// as soon as autovacuum would insist on that.
+/// PostgreSQL discards the commit times before the lowest `relfrozenxid`. So while a member is behind, `pgaa.migration`, which never
+/// changes, isn't vacuumed and keeps its `relfrozenxid`, until autovacuum would force a freeze.
 #[pg_guard]
 pub extern "C-unwind" fn keeps_frozen_id(table: &Relation) -> bool {
     // SAFETY: the function takes its own lock, and the other is a setting.

@@ -5,7 +5,7 @@ use super::freezing;
 use super::home::undo_log;
 use super::job_pace::keep_pace;
 use super::mesh_locks::after_write;
-use crate::locks::heap::{self, Wanted};
+use crate::locks::heap::{self, RowOperation};
 use crate::locks::{acquire, moves};
 use crate::mesh::{flow, worker};
 use crate::pg::index::Slot;
@@ -88,7 +88,7 @@ pub fn install() {
             before_write(table);
             // SAFETY: the caller passes a place.
             let old = unsafe { *place };
-            heap::enter(table, &Wanted::write(old, Some(row)));
+            heap::enter(table, &RowOperation::write(old, Some(row)));
         } then |outcome| {
             acquire::leave();
             // SAFETY: the heap has said whether the row needs new entries.
@@ -96,7 +96,7 @@ pub fn install() {
                 after_write(table, &[row], Some(old));
             }
             if outcome == TM_Result::TM_Ok {
-                undo_log::log_removal(table, old, Some(row));
+                undo_log::log_update_or_delete(table, old, Some(row));
             }
             outcome
         }),
@@ -110,11 +110,11 @@ pub fn install() {
             }
             // SAFETY: the caller passes a place.
             let old = unsafe { *place };
-            heap::enter(table, &Wanted::write(old, None));
+            heap::enter(table, &RowOperation::write(old, None));
         } then |outcome| {
             acquire::leave();
             if outcome == TM_Result::TM_Ok {
-                undo_log::log_removal(table, old, None);
+                undo_log::log_update_or_delete(table, old, None);
             }
             outcome
         }),
@@ -150,8 +150,10 @@ pub fn install() {
             policy: LockWaitPolicy::Type, flags: u8, failure: *mut TM_FailureData
         ) -> TM_Result::Type {
             let follows = u32::from(flags) & pg_sys::TUPLE_LOCK_FLAG_FIND_LAST_VERSION != 0;
-            // SAFETY: the caller passes a place. The heap changes it when it follows updates.
-            let wanted = || Wanted { place: unsafe { *place }, mode, policy, follows, retries: !follows, replacement: None, deletes: false };
+            let wanted = || RowOperation {
+                // SAFETY: the caller passes a place. The heap changes it when it follows updates.
+                place: unsafe { *place }, mode, policy, follows, retries: !follows, replacement: None, deletes: false,
+            };
             if !heap::enter(table, &wanted()) {
                 return TM_Result::TM_WouldBlock;
             }

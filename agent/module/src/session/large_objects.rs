@@ -72,7 +72,7 @@ pub fn install() {
     pg::on_transaction(|_| LAST_CREATED.set(0));
 }
 
-/// No other node knows an object that is new.
+/// Skips the object that this transaction has just created, because no other node knows it.
 fn lock_object(object: Datum) {
     if object.value() as u32 != LAST_CREATED.get() {
         heap::lock_large_object(object.value() as u32);
@@ -371,7 +371,7 @@ pub extern "C-unwind" fn note_statement(statement: Tree) {
     let mut objects = ALTERED.take();
     objects.extend(oids_in(statement));
     for object in objects {
-        // `REASSIGN OWNED` names none beforehand.
+        // `REASSIGN OWNED` doesn't name its objects, so they can only be locked now.
         lock_object(object.into());
         note_change(object.into(), DESCRIBE);
     }

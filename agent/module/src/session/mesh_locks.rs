@@ -1,6 +1,6 @@
-//! Passes on the locks that don't go through the heap: advisory locks, table locks and `SERIALIZABLE`.
+//! Extends to the other nodes the locks that don't go through the heap: advisory locks, table locks and `SERIALIZABLE`.
 //!
-//! A role with a home runs only there, so it keeps its advisory locks and serializable transactions to that server.
+//! A role with a home writes only on that server, so its advisory locks and serializable checks stay local.
 
 use super::home;
 use crate::locks::advisory::{self, Advisory};
@@ -19,13 +19,13 @@ pub fn install() {
             XactEvent::XACT_EVENT_PRE_PREPARE,
         ]
         .contains(&event);
-        if is_ending && is_serialized() {
+        if is_ending && needs_serializable_check() {
             serializable::check_commit();
         }
     });
 }
 
-fn is_serialized() -> bool {
+fn needs_serializable_check() -> bool {
     serializable::is_checked() && acquire::takes_locks() && !home::is_fenced()
 }
 
@@ -38,7 +38,7 @@ pub extern "C-unwind" fn after_write(
     old: Option<pg_sys::ItemPointerData>,
 ) {
     values::lock_entries(table, rows, old);
-    if is_serialized() {
+    if needs_serializable_check() {
         serializable::check_snapshot();
     }
 }
@@ -86,7 +86,7 @@ pub extern "C-unwind" fn advisory_lock<
 #[pg_guard]
 extern "C-unwind" fn enter_advisory(lock: &Advisory, is_entered: &mut bool) -> bool {
     if lock.outlasts_transaction {
-        super::pooled::refuse_lasting("an advisory lock", ", or use pg_advisory_xact_lock()");
+        super::pooled::refuse_session_state("an advisory lock", ", or use pg_advisory_xact_lock()");
     }
     let outcome = (!home::is_fenced())
         .then(|| advisory::enter(lock))

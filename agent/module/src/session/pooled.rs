@@ -25,8 +25,8 @@ enum PoolMode {
 
 static POOL_MODE: GucSetting<PoolMode> = GucSetting::<PoolMode>::new(PoolMode::Unpooled);
 
-/// PgBouncer keeps the first six for each client. The others end with the transaction.
-const HARMLESS: [&str; 11] = [
+/// PgBouncer tracks the first six parameters for each client. The others last only until the transaction ends.
+const POOL_SAFE_PARAMETERS: [&str; 11] = [
     "application_name",
     "client_encoding",
     "datestyle",
@@ -47,7 +47,7 @@ unsafe extern "C-unwind" {
 }
 
 thread_local! {
-    /// It never falls, because any client can run `RESET ALL`.
+    /// The highest mode that this connection has had. The setting alone won't do, because any client can run `RESET ALL`.
     static HIGHEST_MODE: Cell<PoolMode> = const { Cell::new(PoolMode::Unpooled) };
 }
 
@@ -85,8 +85,8 @@ fn pools_transactions() -> bool {
     pool_mode() == PoolMode::Transaction
 }
 
-/// Raises an error if the pooler pools transactions. `instead` names what ends with the transaction.
-pub fn refuse_lasting(what: &str, instead: &str) {
+/// Raises an error if the pooler pools transactions. `instead` suggests an alternative that ends with the transaction.
+pub fn refuse_session_state(what: &str, instead: &str) {
     // An extension's script has its settings restored.
     if pools_transactions()
         && Identity::current().scope() == Scope::Application
@@ -106,8 +106,8 @@ fn check_parameter(name: &CStr, value: Option<&CStr>) {
     // Drivers set this one. All positive values give the same output as the default.
     let is_default =
         name == "extra_float_digits" && value.is_some_and(|it| [c"1", c"2", c"3"].contains(&it));
-    if !is_default && !HARMLESS.contains(&name.as_str()) {
-        refuse_lasting(
+    if !is_default && !POOL_SAFE_PARAMETERS.contains(&name.as_str()) {
+        refuse_session_state(
             &format!("the setting of {name}"),
             ", or use SET LOCAL in a transaction",
         );
@@ -138,21 +138,23 @@ pub extern "C-unwind" fn check_statement(statement: Tree) {
         Node::DeclareCursor(cursor)
             if cursor.options & pg_sys::CURSOR_OPT_HOLD.cast_signed() != 0 =>
         {
-            return refuse_lasting("a cursor WITH HOLD", "");
+            return refuse_session_state("a cursor WITH HOLD", "");
         }
         Node::CreateTable(create) => create.oncommit,
         Node::CreateTableAs(create) => match create.target().node() {
             Node::Into(into) => into.onCommit,
             _ => return,
         },
-        _ if statement.tag() == NodeTag::T_ListenStmt => return refuse_lasting("LISTEN", ""),
-        _ if statement.tag() == NodeTag::T_PrepareStmt => return refuse_lasting("PREPARE", ""),
+        _ if statement.tag() == NodeTag::T_ListenStmt => return refuse_session_state("LISTEN", ""),
+        _ if statement.tag() == NodeTag::T_PrepareStmt => {
+            return refuse_session_state("PREPARE", "");
+        }
         _ => OnCommitAction::ONCOMMIT_NOOP,
     };
     if on_commit != OnCommitAction::ONCOMMIT_DROP
         && statement.created().is_some_and(is_declared_temporary)
     {
-        refuse_lasting("a temporary object", ", or use a table with ON COMMIT DROP");
+        refuse_session_state("a temporary object", ", or use a table with ON COMMIT DROP");
     }
 }
 

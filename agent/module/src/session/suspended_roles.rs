@@ -12,7 +12,7 @@ use pgrx::{
 use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
-/// More roles than this stand for all.
+/// A longer list is replaced with [`PUBLIC`].
 const ROLES_MAX: usize = 256;
 
 /// Stands for all roles but superusers.
@@ -22,7 +22,7 @@ const PUBLIC: u32 = 0;
 struct Suspended {
     /// These roles can't log in.
     logins: Inline<u32, ROLES_MAX>,
-    /// Their members can't run statements either.
+    /// These roles and their members can neither log in nor run statements.
     groups: Inline<u32, ROLES_MAX>,
 }
 

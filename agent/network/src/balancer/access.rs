@@ -1,14 +1,14 @@
-//! The servers see only a load balancer's address, so it applies their `pg_hba.conf` to its clients itself.
+//! Applies the servers' `pg_hba.conf` to a load balancer's clients, because the servers see only the balancer's address.
 
 use super::Balancer;
 use ipnet::IpNet;
 use pgaa_base::login_rule::{LoginChannel, LoginMethod, LoginRule};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The servers decide on the programs of the balancer's own machine, which have its address.
+/// Programs on the balancer's own machine really have its address, so the servers' own rules apply to them.
 const OWN_MACHINE: &str = "127.0.0.0/8";
 
-/// The parts of a network outside of another one.
+/// The parts of `network` that lie outside `removed`.
 fn subtract(network: IpNet, removed: IpNet) -> Vec<IpNet> {
     if removed.contains(&network) {
         Vec::new()
@@ -23,13 +23,13 @@ fn subtract(network: IpNet, removed: IpNet) -> Vec<IpNet> {
     }
 }
 
-/// A channel, a database and a role. `None` stands for the names that no rule has.
+/// A channel, a database and a role. `None` stands for any name that no rule mentions.
 type Login<'a> = (LoginChannel, Option<&'a str>, Option<&'a str>);
 
 /// Addresses to which the same rules apply: a rule's network, without the smaller networks of other rules.
 struct AddressClass<'a> {
     networks: Vec<IpNet>,
-    /// The first of those rules for each login that they name, with its place among them.
+    /// For each login that those rules name, the first such rule's index and method.
     rules: BTreeMap<Login<'a>, (usize, &'a LoginMethod)>,
 }
 
@@ -85,7 +85,7 @@ impl<'a> AddressClass<'a> {
         logins.any(|it| *self.method(it) != LoginMethod::Refusal)
     }
 
-    /// Could a client of this class log in in any further way, if it had an address of the other one?
+    /// Would a client of this class gain a way to log in, if it had an address of `other`?
     fn would_gain_as(&self, other: &AddressClass<'a>) -> bool {
         Self::logins(&[self, other]).into_iter().any(|login| {
             let (own, borrowed) = (self.method(login), other.method(login));
@@ -104,7 +104,7 @@ impl<'a> AddressClass<'a> {
 pub struct ClientNetworks {
     /// Those that HAProxy admits.
     pub admitted: Vec<String>,
-    /// Those that may do less than the balancer's own address. HAProxy sees neither role nor database, so it can't limit them.
+    /// The networks with fewer rights than the balancer's own address. HAProxy sees neither role nor database, so it can't limit them.
     pub restricted: Vec<String>,
 }
 
@@ -146,7 +146,7 @@ impl Balancer {
         self.client_networks().admitted.join("\n") + "\n"
     }
 
-    /// PgBouncer's `auth_hba_file`. A name that this file can't hold gets no line that admits it, and refuses for all.
+    /// PgBouncer's `auth_hba_file`. If the file can't hold a rule's name, an admitting rule is left out, and a refusing one applies to all.
     #[must_use]
     pub fn pooler_rules(&self) -> String {
         let quote = |name: &Option<String>| match name {
@@ -169,7 +169,7 @@ impl Balancer {
         let usual = self
             .rules
             .iter()
-            .filter(|it| it.channel == LoginChannel::USUAL);
+            .filter(|it| it.channel == LoginChannel::APPLICATION_TLS);
         let lines: String = usual.filter_map(line).collect();
         format!(
             "local all all scram-sha-256\nhost all all {OWN_MACHINE} scram-sha-256\nhost all all ::1/128 scram-sha-256\n{lines}"

@@ -28,7 +28,7 @@ pub struct FeedQuestion {
     pub site: Option<String>,
     /// May the balancer's pooler have connections to this node?
     pub is_pooled: bool,
-    /// Can that pooler keep a driver's prepared statements between transactions?
+    /// Can the balancer's PgBouncer keep a driver's prepared statements between transactions?
     #[serde(default)]
     pub pools_transactions: bool,
     /// Where the balancer stores the files.

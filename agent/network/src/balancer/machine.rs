@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 const SCRIPT: &str = include_str!("../../../../packaging/balancer/follow.py");
 const UNIT: &str = include_str!("../../../../packaging/balancer/pgaa-balancer.service");
-const HOLD_LOGIN: &str = include_str!("../../../../packaging/balancer/pgaa.lua");
+const AWAIT_SERVER_LUA: &str = include_str!("../../../../packaging/balancer/pgaa.lua");
 const PGBOUNCER: &str = include_str!("../../../../packaging/balancer/pgbouncer.ini");
 
 const GLOBAL: &str = "\
@@ -25,7 +25,7 @@ global
     lua-load pgaa.lua
 ";
 
-/// PgBouncer's port. Its logins wait there until the server accepts them.
+/// The HAProxy port to which PgBouncer connects. Its logins wait there until the server accepts them.
 const POOLER_FRONTEND: &str = "\
 frontend pooler
  bind 127.0.0.1:5431
@@ -39,7 +39,8 @@ frontend pooler
 /// It continues the last section of `pgbouncer.ini`. Repeating that section's name would reset all its settings.
 #[must_use]
 pub fn pool_settings(pools_transactions: bool, directory: &str) -> String {
-    // Each pooled session needs a connection of its own, so the server's limit applies, and unused ones must not take up its slots.
+    // In session mode each client needs its own server connection. So the pool leaves the limit to the server, and closes idle connections
+    // soon to free their slots.
     let (mode, size, idle_s) = match pools_transactions {
         true => ("transaction", 20, 600),
         false => ("session", 1000, 5),
@@ -87,7 +88,7 @@ fn compact(text: &str) -> String {
     text.split_inclusive('\n').filter_map(shorten).collect()
 }
 
-/// Removes the spaces that Python doesn't need. The script has only strings in double quotes, and none contains that character.
+/// Removes the spaces that Python doesn't need. The script has only strings in double quotes, and none of them contains a double quote.
 fn remove_spaces(script: &str) -> String {
     let tighten = |code: &str| {
         let signs = [", ", ": ", " = ", " == ", " != ", " | ", " - ", " + "];
@@ -155,7 +156,7 @@ impl Balancer {
         let entries = [
             FileEntry::secret("/run/pgaa-balancer/pgaa.json", &config.to_string()),
             FileEntry::public("/run/pgaa-balancer/haproxy.cfg", &self.with_slots(slots)),
-            FileEntry::public("/run/pgaa-balancer/pgaa.lua", &compact(HOLD_LOGIN)),
+            FileEntry::public("/run/pgaa-balancer/pgaa.lua", &compact(AWAIT_SERVER_LUA)),
             FileEntry::public("/run/pgaa-balancer/pgbouncer.ini", &compact(PGBOUNCER)),
             FileEntry::public("/run/pgaa-balancer/pool.ini", "[databases]\n"),
             FileEntry::public("/run/pgaa-balancer/hba.conf", &self.pooler_rules()),

@@ -48,7 +48,7 @@ fn is_line_break(character: char) -> bool {
     character.is_control() || matches!(character, '\u{2028}' | '\u{2029}')
 }
 
-/// Makes each port of an HAProxy configuration refuse the addresses that the lines of the ACL `client` don't name.
+/// Makes each port of an HAProxy configuration reject addresses outside the ACL `client`. The argument has the lines that define it.
 fn admit_only(configuration: &str, client: &str) -> String {
     let amend = |line: &str| match line.trim_start().starts_with("bind ") {
         true => format!(
@@ -103,9 +103,9 @@ pub struct Balancer {
     pub site: Option<String>,
     /// Roles, each with its password hash.
     pub logins: Vec<(String, String)>,
-    /// Those of the servers. Without any, the files admit only the balancer's own machine.
+    /// The servers' login rules. Without any, the files admit only the balancer's own machine.
     pub rules: Vec<LoginRule>,
-    /// The balancer's address, as the servers see it, is in one of these. If there are none, it may be any.
+    /// The balancer's address, as the servers see it, is in one of these networks. If the list is empty, it may be any address.
     pub own_networks: Vec<IpNet>,
     /// The mesh's root certificate, in PEM.
     pub root_certificate: String,
@@ -246,7 +246,7 @@ resolvers containers
             own_networks: Vec::new(),
             root_certificate: String::new(),
             rules: vec![LoginRule {
-                channel: pgaa_base::login_rule::LoginChannel::USUAL,
+                channel: pgaa_base::login_rule::LoginChannel::APPLICATION_TLS,
                 database: Some("shop".to_owned()),
                 role: None,
                 network: "10.0.0.0/8".parse().unwrap(),

@@ -72,7 +72,7 @@ pub enum ClientError {
         /// The agent's message.
         text: String,
     },
-    /// It doesn't know the request.
+    /// The agent doesn't know the request.
     #[error(
         "the running agent is of another version than this command, and has done nothing; finish the upgrade, or \
          restart the agent (systemctl restart pgaa-agent), and run the command again"

@@ -37,7 +37,7 @@ pub trait ControlHost: Send + Sync + 'static {
     /// The newest report, and each one after it.
     fn status(&self) -> watch::Receiver<Arc<StatusReport>>;
 
-    /// Returns when the newest report is of an observation that began after the call, or when that has taken too long.
+    /// Waits until the newest report comes from an observation that began after this call, or until a timeout.
     async fn refresh_status(&self) {}
 
     /// The journal of events.
@@ -79,7 +79,7 @@ impl fmt::Debug for CaText {
     }
 }
 
-/// An operator's command. An agent that ignored an unknown option would do something else than was asked.
+/// An operator's command. Unknown options are refused, because ignoring one would change what the command does.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub enum Act {

@@ -46,7 +46,7 @@ impl Guard {
         let info = info.ok_or_else(|| Status::internal("the connection is unknown"))?;
         let renews = matches!(method, Some("Exchange" | "FetchKeys"));
         let caller = self.caller(info, renews)?;
-        // Its pings and records show when it has been upgraded.
+        // An outdated caller may still ping and exchange records, which show when it has been upgraded.
         if self.host.is_outdated(caller) && !matches!(method, Some("Exchange" | "Ping")) {
             let text = format!("this agent is too old for the mesh. {UPGRADE_PATHS}");
             return Err(Refusal::new("outdated", &text).into());

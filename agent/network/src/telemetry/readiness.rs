@@ -75,7 +75,7 @@ pub fn is_home(report: &StatusReport, age: Duration) -> bool {
     report.home.mesh == Some(report.answered_by.node) && unready_reason(report, age, None).is_none()
 }
 
-/// The question, if it concerns a home.
+/// Parses a load balancer's check, if it asks about a home.
 #[must_use]
 pub fn home_probe(uri: &Uri) -> Option<Probe> {
     let site = |name: &str| {

@@ -25,8 +25,9 @@ const SPARE_MAX: usize = 4;
 /// cost at least 3 MB for as long as they meet.
 const RETURN_WAIT: Duration = Duration::from_millis(100);
 
-/// On an overloaded machine each new session slows all others down. So the wait grows with the time that the last one took to open.
-const WAIT_PER_OPENING: u32 = 10;
+/// On an overloaded machine each new session slows all others down. So a caller first waits for a session to be returned, for this multiple
+/// of the time that the last connection took to open.
+const RETURN_WAIT_FACTOR: u32 = 10;
 const RETURN_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Connects when it is first used.
@@ -58,7 +59,7 @@ struct IdleSessions {
     since: Mono,
     /// The purpose of each session that is in use, or being opened.
     taken: Vec<Purpose>,
-    last_opening: Duration,
+    last_connect_duration: Duration,
 }
 
 impl Pool {
@@ -115,7 +116,7 @@ impl Pool {
 
     /// Takes an idle session, or opens one. Work that changes a session's settings needs [`Pool::open`] instead.
     pub(crate) async fn take(&self, purpose: Purpose) -> Result<PooledSession, SqlError> {
-        let wait = self.idle.lock().last_opening * WAIT_PER_OPENING;
+        let wait = self.idle.lock().last_connect_duration * RETURN_WAIT_FACTOR;
         let wait = wait.clamp(RETURN_WAIT, RETURN_WAIT_MAX);
         let idle = tokio::time::timeout(wait, self.await_idle(purpose)).await;
         self.idle.lock().taken.push(purpose);
@@ -129,7 +130,7 @@ impl Pool {
             Ok(None) | Err(_) => {
                 let clocks = Clocks::start();
                 let opened = self.open(purpose).await;
-                self.idle.lock().last_opening = clocks.mono().since(Mono(0));
+                self.idle.lock().last_connect_duration = clocks.mono().since(Mono(0));
                 Arc::new(opened?)
             }
         };
@@ -192,7 +193,7 @@ pub(crate) struct PooledSession {
     loan: Loan,
 }
 
-/// An entry of [`IdleSessions::taken`]. Its end wakes those who wait for a session.
+/// An entry of [`IdleSessions::taken`]. Dropping it wakes the tasks that wait for a session.
 struct Loan {
     purpose: Purpose,
     idle: Arc<Mutex<IdleSessions>>,

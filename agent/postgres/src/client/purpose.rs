@@ -25,7 +25,7 @@ pub(crate) enum Purpose {
     Decode,
     /// Repairing rows: must never wait long for somebody's lock.
     Repair,
-    /// The queue of the row check, which grows from nothing to millions of rows.
+    /// The queue of the row check, and the expiry of conflicts. Their tables grow from nothing to millions of rows.
     Queue,
     /// Standing in for an apply worker.
     Apply,

@@ -146,8 +146,8 @@ impl Session {
             .socket_dir
             .join(format!(".s.PGSQL.{}", address.port));
         let place = || format!("{}, database {database}", socket.display());
-        // The server finishes an abandoned login anyway, so on an overloaded machine retries would only add to the load. Observations
-        // and leases must notice a hung server in time.
+        // Retries get longer timeouts: the server finishes an abandoned login anyway, so on an overloaded machine quick retries would only
+        // add to the load. Observations and leases keep the fixed timeout, because they must notice a hung server in time.
         let is_patient = !matches!(purpose, Purpose::Observe | Purpose::Lease);
         let attempt = is_patient.then(|| TimedAttempt::start("connecting", CONNECT_MAX));
         let time_limit = attempt.as_ref().map_or(CONNECT_MAX, TimedAttempt::limit);

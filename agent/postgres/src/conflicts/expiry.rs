@@ -72,7 +72,7 @@ impl Conflicts {
         let (age_s, batch) = (expiry.age.as_secs_f64(), (!expiry.dry_run).then_some(BATCH));
         let mut total = Expired::default();
         loop {
-            let session = self.pool.pooled(Purpose::Record);
+            let session = self.pool.pooled(Purpose::Queue);
             let row = session
                 .row(
                     &sql,

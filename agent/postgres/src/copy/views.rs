@@ -1,4 +1,4 @@
-//! Loads a materialized view with the rows of the source's.
+//! Loads a materialized view with the rows that it has on the source.
 
 use super::target::CopySession;
 use crate::client::error::SqlError;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 impl Copier {
-    /// Returns when none of them can commit any more. That lasts until [`Copier::end_drain`], or until the database is emptied.
+    /// Returns when none of these writers can commit any more. That lasts until [`Copier::end_drain`], or until the database is emptied.
     pub async fn begin_drain(&self) -> Result<(), SqlError> {
         let sql = sql!("drain_begin");
         let session = self.pool.pooled(Purpose::Long);
@@ -17,7 +17,7 @@ impl Copier {
         self.stop_subscriptions().await
     }
 
-    /// Lets them commit again. Subscriptions wait for [`Copier::tend_subscriptions`].
+    /// Lets these writers commit again. Subscriptions stay disabled until [`Copier::tend_subscriptions`].
     pub async fn end_drain(&self) -> Result<(), SqlError> {
         let session = self.pool.pooled(Purpose::Change);
         session.rows(&sql!("drain_end"), &[]).await.map(drop)

@@ -6,7 +6,7 @@ use crate::client::purpose::Purpose;
 use crate::client::session::{Session, column, scalar, sql};
 use std::collections::BTreeMap;
 
-/// A transaction locks each sequence that it shares.
+/// The batch size, which is limited because a transaction locks each sequence that it shares.
 const SHARED_AT_ONCE: i32 = 100;
 
 /// The members, by the numbers in their pglogical names.
@@ -18,7 +18,7 @@ pub struct LaneHolders {
     pub ready: Vec<i64>,
 }
 
-/// The shared sequences, and whether each ends at its maximum.
+/// The OIDs of the shared sequences, and whether each ends at its maximum.
 pub(crate) async fn list_shared(session: &Session) -> Result<BTreeMap<u32, bool>, SqlError> {
     let sql = sql!("sequences_shared");
     let rows = session.rows(&sql, &[]).await?;
@@ -49,7 +49,7 @@ impl Ddl {
         let found = session.row(&any, &[&before.members, &before.ready]).await?;
         if scalar(any.name, &found)? {
             session.begin().await?;
-            // No node joins from here on, so the members are final.
+            // No node can join while this one holds the schema lease, so the members are final.
             session.rows(&sql!("schema_lease_need"), &[]).await?;
             let LaneHolders { members, ready } = holders();
             session

@@ -98,8 +98,8 @@ impl Ddl {
         Ok(())
     }
 
-    /// The ticket of a transaction that waits to commit under the lease `term`, and what a majority must store for it. Waits for one
-    /// for up to `patience`.
+    /// The ticket of a transaction that waits to commit under the lease `term`, and what a majority must store for it. Waits up to
+    /// `patience` for such a transaction.
     pub async fn unannounced_commit(
         &self,
         term: Term,

@@ -7,18 +7,15 @@ use crate::client::session::{scalar, sql};
 use crate::source::{Source, SourceError};
 use std::time::Duration;
 
-impl Ddl {
-    /// Reads all revocations that a member's server knows, as JSON.
-    pub async fn revocations_on(&self, server: &Source) -> Result<String, SourceError> {
-        let rows = server
-            .connect(&[])
-            .await?
-            .query(sql!("revocations").text)
-            .await?;
-        Ok(rows.into_iter().flatten().next().unwrap_or_default())
+impl Source {
+    /// Reads all revocations that this member's server knows, as JSON.
+    pub async fn revocations(&self) -> Result<String, SourceError> {
+        self.query_text(sql!("revocations").text).await
     }
+}
 
-    /// Suspends for `length` the roles of those revocations that this node has not applied, and no others. Returns those revocations.
+impl Ddl {
+    /// Finds the revocations in `lists` that this node has not applied, and returns them. Suspends exactly their roles, for `length`.
     pub async fn follow_revocations(
         &self,
         lists: &[String],

@@ -22,7 +22,7 @@ pub(crate) struct KeySequence {
     column: String,
     /// Has each node blocks or a range of its values, or its own steps?
     ranged: bool,
-    /// False if it is shared, and counts down or cycles.
+    /// Does the sequence end at its maximum? False for a shared one that counts down or cycles.
     ends: bool,
     first: i64,
     last: i64,
@@ -165,8 +165,6 @@ pub struct SequenceFix {
 /// The result of a periodic check.
 #[derive(Debug, Default)]
 pub struct SequenceCheck {
-    /// Identifies the WAL senders that have all positions of this node.
-    pub senders: String,
     /// The sequences of which this node has few values left.
     pub ending: Vec<String>,
     /// The sequences in which two members have the same range.
@@ -174,16 +172,11 @@ pub struct SequenceCheck {
 }
 
 impl Ddl {
-    /// Checks all sequences, and sends their positions if a sender has started since the `last` check.
-    pub async fn check_sequences(&self, last: &SequenceCheck) -> Result<SequenceCheck, SqlError> {
+    /// Checks all sequences, and sends their positions if a sender has started since the last check.
+    pub async fn check_sequences(&self) -> Result<SequenceCheck, SqlError> {
         let sql = sql!("sequences_check");
-        let row = self
-            .pool
-            .pooled(Purpose::Long)
-            .row(&sql, &[&last.senders])
-            .await?;
+        let row = self.pool.pooled(Purpose::Long).row(&sql, &[]).await?;
         Ok(SequenceCheck {
-            senders: column(sql.name, &row, "senders")?,
             ending: column(sql.name, &row, "ending")?,
             overlapping: column(sql.name, &row, "overlapping")?,
         })

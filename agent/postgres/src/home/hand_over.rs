@@ -5,8 +5,7 @@ use crate::client::error::SqlError;
 use crate::client::purpose::Purpose;
 use crate::client::session::{column, scalar, sql};
 use crate::source::SourceError;
-use pgaa_core::ids::{Lsn, NodeId};
-use pgaa_core::time::Wall;
+use pgaa_core::ids::Lsn;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -82,23 +81,6 @@ impl Home {
                 .map(|it| *it >= position)),
             row => scalar(sql.name, &row?),
         }
-    }
-
-    /// Records an incident for each row in which a former home's changes have conflicted on this node after `since`. `provider` is the
-    /// former home's name in pglogical.
-    pub async fn record_late_conflicts(
-        &self,
-        (author, provider): (NodeId, &str),
-        since: Wall,
-    ) -> Result<(), SqlError> {
-        let session = self.pool.take(Purpose::Copy).await?;
-        session
-            .rows(
-                &sql!("record_late_conflicts"),
-                &[&author.0, &since.0, &provider],
-            )
-            .await
-            .map(drop)
     }
 }
 

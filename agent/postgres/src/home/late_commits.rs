@@ -9,8 +9,8 @@ use pgaa_core::failover::home::HomeKey;
 use std::collections::BTreeSet;
 
 impl Home {
-    /// Records that this node is about to open its term. `missing` is the number of servers that gave its election no position, or `None` if
-    /// that was forced.
+    /// Records that this node is about to open its term. `missing` is the number of servers that reported no position in the election, or
+    /// `None` if the election was forced.
     pub async fn begin_term(
         &self,
         key: &HomeKey,
@@ -25,7 +25,7 @@ impl Home {
             .map(drop)
     }
 
-    /// Has this node late commits of this home that are yet to be replayed?
+    /// Are late commits of this home waiting on this node to be replayed?
     pub async fn has_pending_commits(&self, key: &HomeKey) -> Result<bool, SqlError> {
         self.call_for(&sql!(shared "has_pending_commits"), &[&number_of(key)])
             .await

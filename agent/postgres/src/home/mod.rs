@@ -115,7 +115,7 @@ impl Home {
             succession == Succession::Incomplete,
             succession != Succession::Planned,
         );
-        // Beside a member without the module the gap reads the highest value of each column, which takes long without an index.
+        // If a member lacks the module, leaving a gap reads the highest value of each column, which takes long without an index.
         let purpose = if is_unplanned {
             Purpose::Copy
         } else {

@@ -27,18 +27,18 @@ impl Home {
         rows.iter().map(read).collect()
     }
 
-    /// The listed names that no role has, each with its setting.
+    /// The listed names for which no role exists, each with its setting.
     pub async fn missing_roles(&self, writes: &WriteSettings) -> Result<Vec<String>, SqlError> {
         let (sql, [of_mesh, of_sites]) = (sql!("missing_roles"), role_parameters(writes));
         let session = self.pool.pooled(Purpose::Change);
         scalar(sql.name, &session.row(&sql, &[&of_mesh, &of_sites]).await?)
     }
 
-    /// For `doctor`. `lock_tables` are those of each server.
+    /// For `doctor`. `tables_with_lock_requests` has one JSON array for each server.
     pub async fn check_roles(
         &self,
         writes: &WriteSettings,
-        lock_tables: &[String],
+        tables_with_lock_requests: &[String],
     ) -> Result<HomeFacts, SqlError> {
         if !writes.has_site_lease() {
             return Ok(HomeFacts::default());
@@ -61,7 +61,7 @@ impl Home {
                     &homes,
                     &roles,
                     &self.pool.excluded_schemas,
-                    &lock_tables,
+                    &tables_with_lock_requests,
                 ],
             )
             .await?;

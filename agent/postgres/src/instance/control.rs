@@ -135,7 +135,7 @@ impl Instance {
         rows.iter().map(login).collect()
     }
 
-    /// The rules that decide a login over TLS, in their order.
+    /// The rules that decide a login over TCP, in their order.
     pub async fn login_rules(&self) -> Result<Vec<LoginRule>, SqlError> {
         let sql = sql!("login_rules");
         let rows = self.pool.pooled(Purpose::Observe).rows(&sql, &[]).await?;

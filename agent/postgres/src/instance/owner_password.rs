@@ -9,7 +9,7 @@ use std::{fs, io};
 use thiserror::Error;
 use zeroize::Zeroizing;
 
-/// The file beside the owner's password that has those of the sites' roles: a JSON object of roles and verifiers.
+/// The file with the passwords of the sites' roles, beside the owner's password file: a JSON object of roles and verifiers.
 pub const SITE_PASSWORDS: &str = "site-passwords";
 
 /// Verifiers by role.
@@ -30,9 +30,9 @@ pub enum PasswordError {
     /// PostgreSQL would take it for the password itself.
     #[error("the verifier in {0} is damaged; copy it again from pg_authid.rolpassword")]
     Damaged(PathBuf),
-    /// The file of the sites' roles has another form.
+    /// The password file of the sites' roles is malformed.
     #[error("{0} must be a JSON object of roles and their passwords or verifiers")]
-    NotByRole(PathBuf),
+    MalformedSitePasswords(PathBuf),
     /// The superuser never gets it.
     #[error("{0} is for the role that postgres.owner names, and that is not set")]
     NoOwner(PathBuf),
@@ -69,8 +69,8 @@ impl Verifier {
         }
     }
 
-    /// Reads those of the sites' roles, if their file exists.
-    pub fn of_sites(settings: &PostgresSettings) -> Result<Verifiers, PasswordError> {
+    /// Reads the verifiers of the sites' roles, if their file exists.
+    pub fn read_site_passwords(settings: &PostgresSettings) -> Result<Verifiers, PasswordError> {
         let places = settings.owner_password_files.iter();
         let mut files = places.map(|it| it.with_file_name(SITE_PASSWORDS));
         let Some(file) = files.find(|it| it.exists()) else {
@@ -78,8 +78,8 @@ impl Verifier {
         };
         let text = fs::read_to_string(&file).map(Zeroizing::new);
         let text = text.map_err(|error| PasswordError::Unreadable(file.clone(), error))?;
-        let by_role: BTreeMap<String, String> =
-            serde_json::from_str(&text).map_err(|_| PasswordError::NotByRole(file.clone()))?;
+        let by_role: BTreeMap<String, String> = serde_json::from_str(&text)
+            .map_err(|_| PasswordError::MalformedSitePasswords(file.clone()))?;
         by_role
             .into_iter()
             .map(|(role, text)| Ok((role, Verifier::parse(&text, &file)?)))

@@ -321,7 +321,7 @@ impl Server {
         Ok(is_unused && self.is_shut_down()?)
     }
 
-    /// Has it written its shutdown checkpoint?
+    /// Has the server written its shutdown checkpoint?
     fn is_shut_down(&self) -> Result<bool, ServerError> {
         Ok(self.control_value("Database cluster state:")? == "shut down")
     }
@@ -392,7 +392,8 @@ impl Server {
             if !self.is_shut_down()? {
                 return Err(error);
             }
-            // Only a process such as an operator's own archive command is left, and ending it loses nothing.
+            // The shutdown checkpoint is written, so only a process such as an operator's archive command is left. Killing it loses
+            // nothing.
             if self.status()? == Status::Running {
                 self.stop(StopMode::Immediate, time_max)?;
             }

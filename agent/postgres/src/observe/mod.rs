@@ -16,7 +16,7 @@ use crate::instance::required::RequiredSettings;
 use crate::replication::{Replication, routes};
 use crate::schema;
 use pgaa_base::clock::Clocks;
-use pgaa_core::ids::NodeId;
+use pgaa_core::ids::{DataEpoch, NodeId};
 use pgaa_core::observed::{Fact, PostgresFacts, RoleFacts};
 use pgaa_core::time::Mono;
 use queries::{
@@ -126,6 +126,12 @@ impl Observer {
         let mut watch = self.watch.lock().await;
         watch.needed = Some(needed);
         watch.invalidate();
+    }
+
+    /// The epoch of the database, without a whole observation. `None` if it can't be read.
+    pub async fn epoch(&self) -> Option<DataEpoch> {
+        let session = self.pool.take(Purpose::Observe).await.ok()?;
+        read_local(&session).await.ok()?.0
     }
 
     /// May something have been committed since the last observation? Far cheaper than another one.

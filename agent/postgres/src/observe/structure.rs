@@ -45,6 +45,7 @@ pub(super) struct CatalogFacts {
     /// How long it is not read again while changes go on.
     pause: Duration,
     structure: Structure,
+    new_owners: bool,
     access_wrong: Vec<String>,
 }
 
@@ -108,7 +109,7 @@ impl Observer {
             facts.tables.clone_from(&structure.tables);
             facts.catalog = structure.catalog;
             facts.schema_changes = structure.schema_changes;
-            facts.new_owners = structure.new_owners;
+            facts.new_owners = slow.catalog.new_owners;
             let triggers = &structure.replica_triggers;
             facts.replica_triggers.clone_from(triggers);
             facts.unreplicated.clone_from(&structure.unreplicated);
@@ -178,7 +179,9 @@ impl Observer {
             };
             let is_unchanged =
                 facts.catalog_changes.is_some() && known.catalog_changes == facts.catalog_changes;
-            if version.is_some() && known.version == version {
+            if is_unchanged && self.pool.is_copying.load(Ordering::Relaxed) {
+                true
+            } else if version.is_some() && known.version == version {
                 !is_due(REREAD_IDLE)
             } else {
                 is_unchanged && !is_due(REREAD)
@@ -192,6 +195,12 @@ impl Observer {
         // With thousands of tables a busy server is slow at this, but not down.
         let read = tables::read_structure(session, excluded, prepared, migrated, in_mesh);
         let structure = session.with_long_timeout(read).await?;
+        // A join notes the owners after its copy. Until then the catalogs have no statistics, and the query can take seconds.
+        let new_owners = migrated
+            && !self.pool.is_copying.load(Ordering::Relaxed)
+            && session
+                .with_long_timeout(tables::new_owners(session))
+                .await?;
         let access_wrong = if prepared {
             session
                 .with_long_timeout(self.ddl.wrong_access(session))
@@ -206,6 +215,7 @@ impl Observer {
             read_at: now,
             pause,
             structure,
+            new_owners,
             access_wrong,
         })
     }

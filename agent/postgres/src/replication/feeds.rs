@@ -6,8 +6,8 @@ use crate::client::purpose::Purpose;
 use crate::client::session::{scalar, sql};
 
 impl Replication {
-    /// Creates and drops the copies, and sends contested rows. So many other nodes must receive a transaction before a consumer
-    /// gets it. Returns whether there is a feed.
+    /// Creates and drops the copies, and sends contested rows. `copies` is the number of other nodes that must receive a transaction before
+    /// a consumer gets it. Returns whether there is a feed.
     pub async fn tend_feeds(&self, copies: u16) -> Result<bool, SqlError> {
         let (session, tend) = (|| self.pool.pooled(Purpose::Change), sql!("feeds_tend"));
         if !scalar::<bool>(
@@ -27,7 +27,8 @@ impl Replication {
         session.rows(&sql!("feeds_advance"), &[]).await.map(drop)
     }
 
-    /// Frees the WAL that this node retains for a consumer. No rollback undoes the drop, so the first step commits by itself.
+    /// Frees the WAL that this node retains for a consumer. A rollback doesn't undo the drop of a slot, so the slot's row is first deleted
+    /// in a separate transaction.
     pub async fn discard_consumer_slot(&self, slot: &str) -> Result<(), SqlError> {
         for sql in [sql!("feed_forget"), sql!("feed_discard")] {
             self.pool

@@ -35,8 +35,8 @@ impl LockHolder {
 }
 
 impl Replication {
-    /// Lists those that block a schema change, or `of_rows` too. A schema change waits for a lock for three seconds at a time, and shows
-    /// none in between.
+    /// Lists the sessions that block a schema change, and with `of_rows` also those that block rows. A schema change waits for a lock for
+    /// three seconds at a time, and shows no blocker between its attempts.
     pub async fn lock_holders(&self, of_rows: bool) -> Result<Vec<LockHolder>, SqlError> {
         let sql = sql!("lock_holders");
         let rows = self

@@ -10,8 +10,8 @@ use std::collections::BTreeMap;
 use tokio_postgres::types::Json;
 
 #[derive(Deserialize)]
-struct Reading {
-    /// By the digits with which the module names nodes.
+struct ReportWithNames {
+    /// The nodes' names, by the hexadecimal IDs that the module uses for them.
     names: BTreeMap<String, String>,
     #[serde(flatten)]
     report: LocksReport,
@@ -22,7 +22,7 @@ impl Replication {
     pub async fn lock_report(&self) -> Result<Option<LocksReport>, SqlError> {
         let sql = sql!("lock_report");
         let row = self.pool.pooled(Purpose::Observe).row(&sql, &[]).await?;
-        let reading: Option<Json<Reading>> = scalar(sql.name, &row)?;
+        let reading: Option<Json<ReportWithNames>> = scalar(sql.name, &row)?;
         Ok(reading.map(|Json(it)| it.report.with_names(&it.names)))
     }
 }

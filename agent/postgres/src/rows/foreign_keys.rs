@@ -68,7 +68,7 @@ impl Rows {
         Ok(found)
     }
 
-    /// Only such a table can be searched by ranges.
+    /// Does the table have a key? Only then can it be searched by ranges.
     pub async fn has_key(&self, table: &str) -> Result<bool, SqlError> {
         let sql = sql!("has_key");
         scalar(
@@ -101,7 +101,8 @@ impl Rows {
         )
     }
 
-    /// The tables that refer to other columns than a key, each with a number that changes when such a value may have been removed.
+    /// The tables with a foreign key to columns other than the parent's key. Each comes with a number that changes when a referenced value
+    /// may have been removed.
     pub async fn tables_referring_to_values(&self) -> Result<BTreeMap<String, i64>, SqlError> {
         let sql = sql!("tables_referring_to_values");
         let rows = self.pool.pooled(Purpose::Compare).rows(&sql, &[]).await?;

@@ -50,7 +50,7 @@ pub struct Incident {
     /// The tables and keys of the first rows that the home of a withdrawn commit wrote after it, in commits that stay.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub later_rows: Vec<(String, Key)>,
-    /// The first versions that have lost a conflict, as far as this node has met them. A delete has only its key.
+    /// The first versions that have lost a conflict, as far as this node has seen them. A delete has only its key.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub lost_rows: Vec<RowValues>,
 }
@@ -121,7 +121,7 @@ impl Rows {
         Ok(())
     }
 
-    /// Has this node a late commit that its home has yet to replay? See `docs/design/late-commits.md`.
+    /// Does this node have a late commit that its home has yet to replay? See `docs/design/late-commits.md`.
     pub async fn has_pending_commits(&self) -> Result<bool, SqlError> {
         let (sql, session) = (
             sql!(shared "has_pending_commits"),

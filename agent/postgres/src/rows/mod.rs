@@ -33,6 +33,7 @@ pub struct Rows {
     /// How many had at the last fence.
     readings_at_fence: AtomicU64,
     repairing: tokio::sync::Mutex<()>,
+    remaining_objects: parking_lot::Mutex<Option<structure::RemainingObjects>>,
 }
 
 impl Rows {
@@ -43,6 +44,7 @@ impl Rows {
             delete_readings: AtomicU64::default(),
             readings_at_fence: AtomicU64::default(),
             repairing: tokio::sync::Mutex::default(),
+            remaining_objects: parking_lot::Mutex::default(),
         }
     }
 }

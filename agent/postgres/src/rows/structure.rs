@@ -6,8 +6,9 @@ use super::Rows;
 use crate::client::error::SqlError;
 use crate::client::purpose::Purpose;
 use crate::client::session::{column, sql};
-use pgaa_core::verify::{Definition, ObjectName, ObjectPage};
+use pgaa_core::verify::{Definition, ObjectName, ObjectPage, RowHash};
 use std::collections::BTreeMap;
+use tokio_postgres::Row;
 
 /// The maximum number of objects in a page, and the total length of their names in bytes: a message has 4 MiB at most.
 const PAGE_MAX: usize = 20_000;
@@ -19,6 +20,15 @@ const CHARACTERS_MAX: u32 = 500_000;
 /// Definitions together are cut to this, in bytes.
 const TEXTS_BYTES_MAX: usize = 3 * 1024 * 1024;
 
+type Objects = BTreeMap<ObjectName, RowHash>;
+
+/// The objects after the last page that was returned. They are cached, because the query computes all objects for any page.
+pub(super) struct RemainingObjects {
+    tables: Vec<String>,
+    after: ObjectName,
+    objects: Objects,
+}
+
 impl Rows {
     /// Reads the next page of schema objects, of these tables or, where none is named, of everything; and whether there
     /// are more.
@@ -27,55 +37,41 @@ impl Rows {
         tables: &[String],
         after: Option<&ObjectName>,
     ) -> Result<ObjectPage, SqlError> {
-        match self.read_objects_once(tables, after).await {
-            // The query fails if an object is dropped while its definition is printed.
-            Err(error) if error.is_transient() => self.read_objects_once(tables, after).await,
-            read => read,
-        }
+        let kept = self.remaining_objects.lock().take();
+        let mut objects = match kept.filter(|it| it.tables == tables && Some(&it.after) == after) {
+            Some(kept) => kept.objects,
+            None => match self.read_objects(tables).await {
+                // The query fails if an object is dropped while its definition is printed.
+                Err(error) if error.is_transient() => self.read_objects(tables).await?,
+                read => read?,
+            },
+        };
+        objects.retain(|object, _| Some(object) > after);
+        let page = take_page(&mut objects);
+        let has_more = !objects.is_empty();
+        let last = page.keys().next_back().filter(|_| has_more);
+        *self.remaining_objects.lock() = last.map(|after| RemainingObjects {
+            tables: tables.to_vec(),
+            after: after.clone(),
+            objects,
+        });
+        Ok((page, has_more))
     }
 
-    async fn read_objects_once(
-        &self,
-        tables: &[String],
-        after: Option<&ObjectName>,
-    ) -> Result<ObjectPage, SqlError> {
+    async fn read_objects(&self, tables: &[String]) -> Result<Objects, SqlError> {
         let session = self.pool.take(Purpose::Compare).await?;
         let sql = sql!("structure");
         let tables = (!tables.is_empty()).then_some(tables);
         let none: Option<Vec<String>> = None;
-        let kind = after.map(|object| object.kind.as_str());
-        let name = after.map(|object| object.name.as_str());
-        let limit = i64::try_from(PAGE_MAX + 1).unwrap_or(i64::MAX);
-        let excluded = &self.pool.excluded_schemas;
-        let mesh = &self.pool.mesh_role;
+        let (excluded, mesh) = (&self.pool.excluded_schemas, &self.pool.mesh_role);
         let rows = session
-            .rows(
-                &sql,
-                &[
-                    excluded, &tables, &none, &none, &kind, &name, &limit, &0, mesh,
-                ],
-            )
+            .rows(&sql, &[excluded, &tables, &none, &none, &0, mesh])
             .await?;
-        if tables.is_none() && rows.len() <= PAGE_MAX {
-            // After the last page, its process would keep about 15 MB and a cache of the whole catalog.
+        if tables.is_none() {
+            // Close the session, or its backend would keep about 15 MB and a cache of the whole catalog.
             session.mark_dirty();
         }
-        let (mut objects, mut bytes) = (BTreeMap::new(), 0);
-        for row in &rows {
-            let kind: String = column(sql.name, row, "kind")?;
-            let name: String = column(sql.name, row, "name")?;
-            bytes += kind.len() + name.len();
-            if objects.len() == PAGE_MAX || bytes > PAGE_BYTES_MAX {
-                break;
-            }
-            let hash = [
-                column(sql.name, row, "first_hash")?,
-                column(sql.name, row, "second_hash")?,
-            ];
-            objects.insert(ObjectName { kind, name }, hash);
-        }
-        let more = objects.len() < rows.len();
-        Ok((objects, more))
+        rows.iter().map(|row| read_object(sql.name, row)).collect()
     }
 
     /// Reads those of these objects that exist, with the first `characters` of their definitions.
@@ -97,46 +93,24 @@ impl Rows {
     ) -> Result<BTreeMap<ObjectName, Definition>, SqlError> {
         let session = self.pool.take(Purpose::Compare).await?;
         let sql = sql!("structure");
-        let none: Option<&str> = None;
         let all: Option<Vec<String>> = None;
         let kinds: Vec<&str> = objects.iter().map(|object| object.kind.as_str()).collect();
         let names: Vec<&str> = objects.iter().map(|object| object.name.as_str()).collect();
-        let limit = i64::try_from(objects.len()).unwrap_or(i64::MAX);
         let characters = i32::try_from(characters.min(CHARACTERS_MAX)).unwrap_or(0);
-        let excluded = &self.pool.excluded_schemas;
-        let mesh = &self.pool.mesh_role;
+        let (excluded, mesh) = (&self.pool.excluded_schemas, &self.pool.mesh_role);
         let rows = session
-            .rows(
-                &sql,
-                &[
-                    excluded,
-                    &all,
-                    &kinds,
-                    &names,
-                    &none,
-                    &none,
-                    &limit,
-                    &characters,
-                    mesh,
-                ],
-            )
+            .rows(&sql, &[excluded, &all, &kinds, &names, &characters, mesh])
             .await?;
         let (mut defined, mut bytes) = (BTreeMap::new(), 0);
         for row in &rows {
-            let object = ObjectName {
-                kind: column(sql.name, row, "kind")?,
-                name: column(sql.name, row, "name")?,
-            };
+            let (object, hash) = read_object(sql.name, row)?;
             let mut text: String = column(sql.name, row, "text")?;
             bytes += text.len();
             if bytes > TEXTS_BYTES_MAX {
                 text.clear();
             }
             let definition = Definition {
-                hash: [
-                    column(sql.name, row, "first_hash")?,
-                    column(sql.name, row, "second_hash")?,
-                ],
+                hash,
                 text,
                 within: column(sql.name, row, "within")?,
             };
@@ -144,4 +118,28 @@ impl Rows {
         }
         Ok(defined)
     }
+}
+
+fn read_object(what: &'static str, row: &Row) -> Result<(ObjectName, RowHash), SqlError> {
+    let (kind, name) = (column(what, row, "kind")?, column(what, row, "name")?);
+    let hash = [
+        column(what, row, "first_hash")?,
+        column(what, row, "second_hash")?,
+    ];
+    Ok((ObjectName { kind, name }, hash))
+}
+
+/// Removes the first objects, as many as fit into a message.
+fn take_page(objects: &mut Objects) -> Objects {
+    let (mut page, mut bytes) = (Objects::new(), 0);
+    while page.len() < PAGE_MAX
+        && let Some(first) = objects.first_entry()
+    {
+        bytes += first.key().kind.len() + first.key().name.len();
+        if bytes > PAGE_BYTES_MAX {
+            break;
+        }
+        page.extend([first.remove_entry()]);
+    }
+    page
 }

@@ -50,7 +50,7 @@ impl Rows {
             );
             Ok((column(WHAT, &table, "name")?, digest))
         };
-        // After an early return, the session would still have queries in flight.
+        // Await all results even if one fails: an early return would leave queries in flight on the session.
         let digests = join_all(found.into_iter().map(digest)).await;
         digests.into_iter().collect()
     }

@@ -22,6 +22,7 @@ use pgaa_core::ids::Lsn;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use std::time::Duration;
 use thiserror::Error;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, Command};
@@ -137,6 +138,13 @@ impl Source {
             conninfo,
             local,
         }
+    }
+
+    /// Lets a login take this long. The server finishes an abandoned login anyway, so quick retries would only add to its load.
+    #[must_use]
+    pub fn with_login_timeout(mut self, limit: Duration) -> Source {
+        self.conninfo += &format!(" connect_timeout='{}'", limit.as_secs());
+        self
     }
 
     fn command(&self, program: &str) -> Command {
@@ -337,7 +345,7 @@ impl Source {
     }
 
     /// The tables in which this server has asked other nodes for locks, as JSON.
-    pub async fn lock_tables(&self) -> Result<String, SourceError> {
+    pub async fn tables_with_lock_requests(&self) -> Result<String, SourceError> {
         self.query_text(include_str!("sql/source_lock_tables.sql"))
             .await
     }

@@ -191,6 +191,8 @@ impl Source {
             ("lc_messages", "C"),
             // A crash of this server takes the step back too.
             ("synchronous_commit", "off"),
+            // Our event triggers return at once. They would only note the owners, which the join does afterwards.
+            ("session_replication_role", "replica"),
         ];
         own.extend(memory.as_deref().map(|it| ("maintenance_work_mem", it)));
         if resources.is_some_and(|it| !it.has_workers) {

@@ -1,5 +1,5 @@
 -- Puts our own replicated tables into the replication set $1, where that is there and they are not in it.
--- Of the tables of messages only inserts are replicated. Idempotent.
+-- For the tables that carry messages, only inserts are replicated. Idempotent.
 SELECT pglogical.replication_set_add_table(s.set_name, c.oid)
   FROM pglogical.replication_set AS s
   JOIN pglogical.local_node AS here ON here.node_id = s.set_nodeid

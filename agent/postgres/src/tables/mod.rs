@@ -24,7 +24,6 @@ pub(crate) struct Structure {
     pub(crate) replica_triggers: Vec<ReplicaTrigger>,
     pub(crate) catalog: u64,
     pub(crate) schema_changes: u64,
-    pub(crate) new_owners: bool,
     pub(crate) has_rows: bool,
 }
 
@@ -58,7 +57,6 @@ pub(crate) async fn read_structure(
     };
     let (read, ended) = (snapshot.await, session.commit().await);
     let ((rows, replicated, schema_changes), ()) = (read?, ended?);
-    let new_owners = migrated && new_owners(session).await?;
     let mut feeding = plain_sequences(session, excluded, migrated).await?;
     let mut tables = Vec::with_capacity(rows.len());
     let mut oids = Vec::with_capacity(rows.len());
@@ -81,7 +79,6 @@ pub(crate) async fn read_structure(
     Ok(Structure {
         catalog: tables_digest(&tables),
         schema_changes,
-        new_owners,
         unreplicated: unreplicated(session, excluded, migrated).await?,
         replica_triggers: replica_triggers(session, excluded).await?,
         tables: tables.into(),
@@ -102,7 +99,8 @@ async fn schema_change_digest(session: &Session) -> Result<u64, SqlError> {
     Ok(scalar::<i64>(sql.name, &row)?.cast_unsigned())
 }
 
-async fn new_owners(session: &Session) -> Result<bool, SqlError> {
+/// Has anything got another owner that the other nodes have not been told of?
+pub(crate) async fn new_owners(session: &Session) -> Result<bool, SqlError> {
     let sql = sql!("owners_new");
     scalar(sql.name, &session.row(&sql, &[]).await?)
 }
@@ -269,7 +267,7 @@ impl Tables {
         Ok(!replicated)
     }
 
-    /// Makes one unlogged table or sequence logged that is older than the mesh or its upgrade. Returns its name.
+    /// Converts one unlogged table or sequence that predates the mesh or its upgrade to a logged one. Returns its name.
     pub async fn log_older_relation(&self) -> Result<Option<String>, SqlError> {
         let (session, sql) = (
             self.pool.take(Purpose::Copy).await?,

@@ -51,7 +51,8 @@ pub async fn print_current(global: &Global, given: &CurrentArgs) -> Result<Exit,
     let mut files = backup_entries(&loaded, &machine, &mut document)?;
     let verifier = Verifier::configured(&loaded.settings.postgres).map_err(anyhow::Error::from)?;
     files.extend(verifier.map(|it| FileEntry::secret(OWNER_PASSWORD_FILE, it.reveal())));
-    let of_sites = Verifier::of_sites(&loaded.settings.postgres).map_err(anyhow::Error::from)?;
+    let of_sites =
+        Verifier::read_site_passwords(&loaded.settings.postgres).map_err(anyhow::Error::from)?;
     files.extend(site_passwords::file_entry(&of_sites));
     let text = machine.user_data(&document.to_string(), &files, &token)?;
     if let Some(file) = &given.machine.token_file {

@@ -44,7 +44,7 @@ pub fn render_user_data(arguments: &RenderArgs) -> Result<Exit, CommandFailure> 
         let in_site = in_site(arguments, site);
         files.push((
             file,
-            user_data_with(&in_site, &passwords.verifiers, &token)?,
+            user_data_with_passwords(&in_site, &passwords.verifiers, &token)?,
         ));
     }
     if let Some(file) = &arguments.witness_file {
@@ -92,7 +92,7 @@ fn with_passphrase(
 ) -> Result<RenderArgs, CommandFailure> {
     let (_, configuration, _) = machine::split_template(&user_data(arguments, token)?)?;
     let backup = config::check_text(&configuration)?.backup;
-    passphrase::complete(arguments, &backup, directory)
+    passphrase::add_to_arguments(arguments, &backup, directory)
 }
 
 fn describe_secrets(arguments: &RenderArgs, user_data: &str) -> Result<(), CommandFailure> {
@@ -179,10 +179,10 @@ fn of_witness(arguments: &RenderArgs, token: &str) -> Result<String, CommandFail
 }
 
 fn user_data(arguments: &RenderArgs, token: &str) -> Result<String, CommandFailure> {
-    user_data_with(arguments, &Verifiers::new(), token)
+    user_data_with_passwords(arguments, &Verifiers::new(), token)
 }
 
-fn user_data_with(
+fn user_data_with_passwords(
     arguments: &RenderArgs,
     of_sites: &Verifiers,
     token: &str,

@@ -13,8 +13,8 @@ use std::path::Path;
 
 const FILE: &str = "backup-cipher";
 
-/// The arguments with the passphrase in `directory`, unless the `backup` that they render needs none or has one.
-pub(super) fn complete(
+/// Adds the passphrase file in `directory` to the arguments, unless their `backup` settings need no passphrase or already have one.
+pub(super) fn add_to_arguments(
     arguments: &RenderArgs,
     backup: &BackupSettings,
     directory: &Path,

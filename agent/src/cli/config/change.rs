@@ -134,7 +134,7 @@ pub(super) async fn await_version(global: &Global, version: u64) -> Vec<MemberCo
     let applied = async {
         let mut pause = POLL;
         while members.is_empty() || members.iter().any(is_awaited) {
-            // Each question makes all servers read their settings.
+            // Back off, because each poll makes all servers read their settings.
             sleep(pause).await;
             pause = POLL_MAX.min(pause + pause / 10);
             // This node's agent may be restarting.

@@ -30,7 +30,7 @@ pub(super) fn run_check(global: &Global) -> Result<Exit, CommandFailure> {
     if let Err(error) = Verifier::configured(&settings.postgres) {
         print_text(&format!("warning: postgres.owner_password_file: {error}\n"))?;
     }
-    if let Err(error) = Verifier::of_sites(&settings.postgres) {
+    if let Err(error) = Verifier::read_site_passwords(&settings.postgres) {
         print_text(&format!("warning: {error}\n"))?;
     }
     let cluster = &settings.policy.cluster_name;

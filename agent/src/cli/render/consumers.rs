@@ -3,7 +3,7 @@
 use super::{Align, Page, Table, Tint, words};
 use pgaa_core::observed::consumer::Consumer;
 
-/// Writes a row for each, if there is one.
+/// Writes a table with a row for each consumer, or nothing if there are none.
 pub fn write_list(page: &mut Page, consumers: &[Consumer]) {
     if consumers.is_empty() {
         return;

@@ -1,15 +1,15 @@
-//! The row locks of one node: its peers, its waits, and the tables whose rows travel most.
+//! The row locks of one node: its peers, its waits, and the tables with the most lock requests.
 
 use super::{Align, Page, Table, Tint, words};
 use pgaa_core::replication::locks::{LockBlocker, LockWait, LocksReport};
 
-/// So many tables are shown.
+/// The maximum number of tables that are shown.
 const TABLES_MAX: usize = 10;
 
 const ADVICE: &str = "Each request costs a round trip. To save it, let one site write each row, and begin unique keys with a column whose values each belong to one site. For a counter, comment its \
     column with @merge(add). If the later of two updates may win, comment the table with @row_locks(off).";
 
-/// Writes all that is known of them.
+/// Writes the peers, waits and tables of the report.
 pub fn write_report(page: &mut Page, locks: Option<&LocksReport>) {
     let Some(locks) = locks else {
         let text = "This server takes no row locks across nodes. The mesh has one writer, pgaa.row_locks is off, or the server needs a restart.";

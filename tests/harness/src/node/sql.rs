@@ -33,17 +33,13 @@ impl Node {
 
     /// Changes rows on this node alone: what carries an origin with the agent's prefix is not sent to others.
     pub fn sql_unsent(&self, statements: &str) -> Result<String> {
-        self.sql_patiently(&format!(
-            "select case when pg_replication_origin_oid('pgaa_unsent') is null
-                    then pg_replication_origin_create('pgaa_unsent') end;
-             select pg_replication_origin_session_setup('pgaa_unsent');
-             begin;
-             select pg_replication_origin_xact_setup('0/1', now());
-             set local session_replication_role = replica;
-             {statements};
-             commit;
-             select pg_replication_origin_session_reset()"
-        ))
+        self.sql_patiently(&with_unsent_origin(statements))
+    }
+
+    /// The same in a session like the agent's. It needs no lease, and a home doesn't log its commit for a later term to undo.
+    pub fn sql_unsent_unfenced(&self, statements: &str) -> Result<String> {
+        let connection = format!("dbname={DATABASE} options='-c pgaa.replicate_schema=off'");
+        self.psql(&connection, &with_unsent_origin(statements), (0, HARNESS))
     }
 
     /// The same in another database.
@@ -142,4 +138,18 @@ impl Node {
         run(&mut command)
             .with_context(|| format!("an application on {} at {}", self.name, server.name))
     }
+}
+
+fn with_unsent_origin(statements: &str) -> String {
+    format!(
+        "select case when pg_replication_origin_oid('pgaa_unsent') is null
+                then pg_replication_origin_create('pgaa_unsent') end;
+         select pg_replication_origin_session_setup('pgaa_unsent');
+         begin;
+         select pg_replication_origin_xact_setup('0/1', now());
+         set local session_replication_role = replica;
+         {statements};
+         commit;
+         select pg_replication_origin_session_reset()"
+    )
 }

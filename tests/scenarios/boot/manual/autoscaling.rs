@@ -152,21 +152,20 @@ impl<'a> Group<'a> {
 fn a_group_with_seeds_from_a_command_replaces_and_restores_itself() -> Result<()> {
     play_with(0, String::new(), |yard| {
         let laptop = Laptop::new(yard)?;
-        let _server = page_with_package(yard, &laptop)?;
-        let page =
-            Section::page("autoscaling")?.with("https://example.org/", "http://10.77.0.80/")?;
-        let [render] = page
-            .clone()
+        let (production, _server) = page_with_package(yard, &laptop)?;
+        let page = Section::page("autoscaling")?;
+        let [render, ..] = production
             .with("replace_after_s=300", "replace_after_s=10")?
-            .commands()?;
+            .with(
+                "--seeds 10.77.0.11,10.77.0.12,10.77.0.13",
+                page.options("--seeds exec:")?,
+            )?
+            .commands::<12>()?;
         fs::write(
             laptop.directory.join("seeds"),
             page.clone().with("aws ec2", AWS)?.optional_commands()?,
         )?;
-        let user_data = laptop.user_data(&render.replace(
-            "--seeds db.example.internal",
-            page.options("--seeds exec:")?,
-        ))?;
+        let user_data = laptop.user_data(&render)?;
         let mut group = Group::new(yard)?;
         (0..3).try_for_each(|_| group.launch(&user_data, None).map(drop))?;
         group.await_mesh(&[0, 1, 2])?;

@@ -210,6 +210,11 @@ pub(super) fn start_tenant(
     proxy: &Machine,
     role: &str,
 ) -> Result<Tenant> {
+    let entrance = pooler_entrance(yard, proxy, role)?;
+    Ok(Tenant::start_with_jobs(site, entrance, Clocks::start()))
+}
+
+pub(super) fn pooler_entrance(yard: &Yard, proxy: &Machine, role: &str) -> Result<Entrance> {
     // These clients have no TLS, which PgBouncer requires over TCP.
     let mut login = tokio_postgres::Config::new();
     login
@@ -217,12 +222,11 @@ pub(super) fn start_tenant(
         .password(super::password_of(role))
         .host_path(proxy.path("/run/postgresql")?)
         .dbname("shop");
-    let entrance = Entrance {
+    Ok(Entrance {
         namespace: yard.network().namespace(proxy.name()),
         address: (Ipv4Addr::LOCALHOST, 6432).into(),
         login,
-    };
-    Ok(Tenant::start_with_jobs(site, entrance, Clocks::start()))
+    })
 }
 
 /// Reboots each server while both sites' applications write as their site's role.

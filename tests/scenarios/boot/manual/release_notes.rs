@@ -1,7 +1,7 @@
 //! The manual's two upgrades, of a mesh in which two sites write.
 
 use super::page::{Section, follow};
-use super::production::{reboot_under_load, start_tenant, through};
+use super::production::{pooler_entrance, reboot_under_load, start_tenant, through};
 use super::{MESH_MAX, PASSWORD, application, await_no_problems, password_of};
 use crate::booted::examples::add_balancer;
 use crate::image::package;
@@ -10,6 +10,7 @@ use crate::seconds;
 use crate::yard::{VERSION, Yard, play_with};
 use anyhow::{Context, Result, ensure};
 use pgaa_harness::command::{clean, run};
+use pgaa_harness::contention;
 use pgaa_harness::release;
 use pgaa_harness::tenants::{self, Tenant};
 use pgaa_postgres::newest_migration;
@@ -103,15 +104,56 @@ fn two_sites_of_the_newest_release_upgrade_under_load_and_adopt_site_roles() -> 
         yard.eventually(seconds(60), "the tables are created", || {
             through(in_fra, tenants::SCHEMA).map(drop)
         })?;
-        yard.await_answer(&[fra, ams], "select count(*) from tenant", "2")?;
+        through(in_fra, contention::SCHEMA)?;
+        yard.await_answer(
+            &[fra, ams],
+            "select count(*), (select count(*) from ticket) from tenant",
+            "2|0",
+        )?;
         for machine in [fra, ams, witness] {
             under_load(yard, || follow(machine, &install))?;
         }
         under_load(yard, || follow(fra, &restart))?;
         is_upgraded(yard, &[fra, ams])?;
+        passes_the_judge_of_the_locks(yard, &restart)?;
         adopt_site_roles(yard)?;
         reboot_under_load(yard, [fra, ams], [in_fra, in_ams])
     })
+}
+
+/// Both sites share the rows of tables that the release has created. Each round has another event, and must end without a conflict.
+fn passes_the_judge_of_the_locks(yard: &Yard, restart: &str) -> Result<()> {
+    let [fra, ams, _, in_fra, in_ams] = yard.each()?;
+    let entrances = [
+        pooler_entrance(yard, in_fra, "shop")?,
+        pooler_entrance(yard, in_ams, "shop")?,
+    ];
+    let end_lock_worker = "select pg_terminate_backend(pid) from pg_stat_activity where backend_type = 'pgaa lock worker'";
+    let events: [&dyn Fn() -> Result<String>; _] = [
+        &|| Ok(String::new()),
+        &|| ams.sql(end_lock_worker),
+        &|| application(ams, "alter table wallet add note text"),
+        &|| fra.run("systemctl", &["restart", "pgaa-agent"]),
+        &|| follow(fra, restart),
+    ];
+    for (seed, event) in (0..).zip(events) {
+        application(fra, contention::ROWS)?;
+        yard.await_answer(
+            &[fra, ams],
+            "select count(*), (select count(*) from entry) from task",
+            "3000|0",
+        )?;
+        let commits = contention::with_clients(&entrances, seed, |_| event().map(drop))?;
+        eprintln!("round {seed}: commits {commits:?}");
+        follow(fra, "pgaa-agent wait --for=converged")?;
+        yard.await_answer(&[fra, ams], contention::ERRORS, "0|0|0|0|0")?;
+        yard.await_answer(
+            &[fra, ams],
+            "select count(*) from pgaa.conflict_history",
+            "0",
+        )?;
+    }
+    await_no_problems(yard, &[fra, ams])
 }
 
 /// The load balancers follow by themselves.

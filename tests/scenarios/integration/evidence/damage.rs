@@ -52,12 +52,12 @@ fn heal(settings: &str) -> Result<()> {
             b.tells("member_problem", "pages_damaged")
         })?;
 
-        b.sql_unsent("insert into blocker values (1)")?;
+        b.sql_unsent_unfenced("insert into blocker values (1)")?;
         let repair = b.ask(&["verify", "--repair", "--from", a.name(), "blocker"])?;
         ensure!(
             String::from_utf8(repair.stdout)?.contains("damaged") && b.sql("table blocker")? == "1"
         );
-        b.sql_unsent("delete from blocker")?;
+        b.sql_unsent_unfenced("delete from blocker")?;
         b.order(&["verify", "blocker"])?;
 
         c.stop_postgres()?;

@@ -17,6 +17,8 @@ fn block_tenant(sites: &TwoSites<'_>, server: usize) -> Result<Session> {
         .cluster
         .eventually(RECOVERY_MAX, "the tenant is locked", |_| {
             let session = Session::open_as_admin(sites.servers[server])?;
+            // A lock across nodes would stop the writer instead of the stream.
+            session.query("set pgaa.row_locks = off")?;
             session.query("begin; select from tenant where id = 0 for update")?;
             found.get_or_init(|| session);
             Ok(())
@@ -195,14 +197,16 @@ fn unsent_commits_that_conflict_with_the_stand_in_are_incidents() -> Result<()> 
             sites
                 .cluster
                 .eventually(RECOVERY_MAX, "status shows it", |_| {
-                    server.tells("late_commits", "former home")
+                    server.tells("writes_lost", "")
                 })?;
         }
-        // Each names a row of that tenant, and an invoice that lost can be read.
-        let incidents = "select bool_and(key[1] = '0'), bool_or(relation = 'public.invoice' and lost_row ->> 'request' is not null)
-                               from pgaa.open_incidents() where kind = 'late'";
+        // Only rows of that tenant have conflicted, and an invoice that lost can be read.
+        let lost = "select bool_and(coalesce(remote_tuple ->> 'tenant', remote_tuple ->> 'id') = '0'),
+                           bool_or(object_name = 'invoice' and remote_tuple ->> 'request' is not null)
+                      from pgaa.conflict_history
+                     where concurrent and 'public.' || object_name in (select relation from pgaa.open_incidents() where kind = 'conflict')";
         ensure!(
-            near.sql(incidents)? == "t|t",
+            near.sql(lost)? == "t|t",
             "{}",
             near.order(&["conflict", "show"])?
         );
@@ -247,7 +251,7 @@ fn a_server_that_lacks_the_commits_of_a_lost_stand_in_waits_until_it_is_forced()
         sites
             .cluster
             .eventually(RECOVERY_MAX, "the loss shows", |_| {
-                far.tells("late_commits", "former home")
+                far.tells("writes_lost", "")
             })?;
         Ok(())
     })

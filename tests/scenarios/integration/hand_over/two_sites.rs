@@ -11,6 +11,7 @@ use pgaa_harness::cluster::Cluster;
 use pgaa_harness::command::{clean, run};
 use pgaa_harness::node::{Node, SITE_ROLES};
 use pgaa_harness::process::Daemon;
+use pgaa_harness::row_locks::with_row_locks;
 use pgaa_harness::scenario::play_unstarted;
 use pgaa_harness::session::{Entrance, Session};
 use pgaa_harness::sites::across;
@@ -57,32 +58,34 @@ impl Load {
 
 /// Plays a scenario on a mesh with these further settings, and the tenants' tables.
 pub fn play(settings: &str, scenario: impl FnOnce(&TwoSites<'_>) -> Result<()>) -> Result<()> {
-    across(&[0, 1, 2, 0, 1], || {
-        play_unstarted(5, |cluster| {
-            let [a, b, witness, in_a, in_b] = cluster.each()?;
-            for node in [a, b, witness] {
-                node.configure_agent(&cluster.config(3))?;
-                configure_routing(node)?;
-                node.amend_agent(settings)?;
-            }
-            cluster.boot(&[a, b])?;
-            witness.make_witness()?;
-            cluster.provision(&[witness])?;
-            witness.start_agent()?;
-            cluster.eventually(ASSEMBLY_MAX * 2, "the servers are a mesh", |it| {
-                it.assembled_among(&[a, b])
-            })?;
-            let sites = TwoSites {
-                cluster,
-                servers: [a, b],
-                witness,
-                hosts: [in_a, in_b],
-                clocks: Clocks::start(),
-                has_roles: settings.contains("site_roles"),
-                lifecycles: Default::default(),
-            };
-            sites.write(tenants::SCHEMA)?;
-            scenario(&sites)
+    with_row_locks(|| {
+        across(&[0, 1, 2, 0, 1], || {
+            play_unstarted(5, |cluster| {
+                let [a, b, witness, in_a, in_b] = cluster.each()?;
+                for node in [a, b, witness] {
+                    node.configure_agent(&cluster.config(3))?;
+                    configure_routing(node)?;
+                    node.amend_agent(settings)?;
+                }
+                cluster.boot(&[a, b])?;
+                witness.make_witness()?;
+                cluster.provision(&[witness])?;
+                witness.start_agent()?;
+                cluster.eventually(ASSEMBLY_MAX * 2, "the servers are a mesh", |it| {
+                    it.assembled_among(&[a, b])
+                })?;
+                let sites = TwoSites {
+                    cluster,
+                    servers: [a, b],
+                    witness,
+                    hosts: [in_a, in_b],
+                    clocks: Clocks::start(),
+                    has_roles: settings.contains("site_roles"),
+                    lifecycles: Default::default(),
+                };
+                sites.write(tenants::SCHEMA)?;
+                scenario(&sites)
+            })
         })
     })
 }

@@ -8,6 +8,7 @@ use nix::unistd::Pid;
 use pgaa_harness::answers::{await_admin_answer, await_answer};
 use pgaa_harness::command::{run, server_file};
 use pgaa_harness::node::Node;
+use pgaa_harness::row_locks::with_row_locks;
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStdout, Stdio};
@@ -340,29 +341,33 @@ fn home_roles_write_on_the_home_and_all_others_anywhere() -> Result<()> {
 
 #[test]
 fn an_unsent_commit_of_a_home_role_that_conflicts_is_an_incident() -> Result<()> {
-    play_with(
-        "[writes]\nhome_roles = [\"app\"]\n",
-        |cluster, members, _| {
-            const STATE: &str = "select state from job";
-            let former = await_home(cluster, members)?;
-            former.application_sql("create table job (id int primary key, state text); insert into job values (1, 'new')")?;
-            await_answer(cluster, members, STATE, "new")?;
-            let session = pgaa_harness::session::Session::open(former)?;
-            cluster.net.isolate(former.name())?;
-            session.query("update job set state = 'unsent'")?;
-            await_home(cluster, &others(members, former))?
-                .application_sql("update job set state = 'later'")?;
-            cluster.net.heal()?;
-            await_answer(cluster, members, STATE, "later")?;
-            let lost = "select relation, key, lost_row ->> 'state' from pgaa.open_incidents() where kind = 'late'";
-            await_admin_answer(cluster, members, lost, "public.job|{1}|unsent")?;
-            cluster
-                .eventually(seconds(30), "status shows it", |_| {
-                    former.tells("late_commits", "former home")
-                })
-                .map(drop)
-        },
-    )
+    with_row_locks(|| {
+        play_with(
+            "[writes]\nhome_roles = [\"app\"]\n",
+            |cluster, members, _| {
+                const STATE: &str = "select state from job";
+                let former = await_home(cluster, members)?;
+                former.application_sql("create table job (id int primary key, state text); insert into job values (1, 'new')")?;
+                await_answer(cluster, members, STATE, "new")?;
+                let session = pgaa_harness::session::Session::open(former)?;
+                session.query("begin; update job set state = 'unsent'")?;
+                cluster.net.isolate(former.name())?;
+                session.query("commit")?;
+                await_home(cluster, &others(members, former))?
+                    .application_sql("update job set state = 'later'")?;
+                cluster.net.heal()?;
+                await_answer(cluster, members, STATE, "later")?;
+                let lost = "select kind, relation, (select count(*) from pgaa.conflict_history
+                         where 'unsent' in (local_tuple ->> 'state', remote_tuple ->> 'state')) from pgaa.open_incidents()";
+                await_admin_answer(cluster, &[former], lost, "conflict|public.job|1")?;
+                cluster
+                    .eventually(seconds(30), "status shows it", |_| {
+                        former.tells("writes_lost", "")
+                    })
+                    .map(drop)
+            },
+        )
+    })
 }
 
 #[test]

@@ -290,7 +290,7 @@ fn run_round(sites: &TwoSites<'_>, round: Round, seed: u64, mode: Mode) -> Resul
             sites
                 .servers
                 .iter()
-                .try_for_each(|it| it.tells("late_commits", "former home"))
+                .try_for_each(|it| it.tells("writes_lost", ""))
         };
         sites
             .cluster
@@ -371,7 +371,7 @@ fn await_recovery(sites: &TwoSites<'_>, load: &Load, round: Round, mode: Mode) -
             && sites
                 .servers
                 .iter()
-                .any(|it| it.tells("late_commits", "").is_ok())
+                .any(|it| it.tells("writes_lost", "").is_ok())
             && (mode == Mode::Any || round.command.0 == Command::ModeChange)
         {
             return Ok(());

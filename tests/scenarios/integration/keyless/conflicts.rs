@@ -3,6 +3,7 @@
 use super::{await_diverged, await_ok, await_rows};
 use crate::ASSEMBLY_MAX;
 use anyhow::{Result, ensure};
+use pgaa_harness::answers::await_admin_answer;
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::node::Node;
 use pgaa_harness::scenario::play;
@@ -28,6 +29,13 @@ fn await_all(cluster: &Cluster, nodes: &[&Node], expected: &str) -> Result<()> {
     TABLES
         .iter()
         .try_for_each(|table| await_rows(cluster, nodes, table, expected))
+}
+
+/// A change that never finds its row opens an incident.
+fn accept_lost_writes(cluster: &Cluster, all @ [a, ..]: [&Node; 3]) -> Result<()> {
+    let incidents = "select (select count(*) from pgaa.unapplied_change), kind, relation from pgaa.open_incidents()";
+    await_admin_answer(cluster, &all, incidents, "0|conflict|public.log")?;
+    a.order(&["conflict", "accept", "--all"]).map(drop)
 }
 
 #[test]
@@ -88,6 +96,7 @@ fn deleted_twice(cluster: &Cluster, all @ [a, b, _]: [&Node; 3]) -> Result<()> {
     cluster.net.heal()?;
     a.application_sql("insert into picky values (1)")?;
     await_rows(cluster, &all, "picky", "(1)")?;
+    accept_lost_writes(cluster, all)?;
     await_ok(cluster, &all)?;
     await_all(cluster, &all, "(1,b) (2,b) (3,b)")
 }
@@ -115,6 +124,7 @@ fn updated_twice(cluster: &Cluster, all @ [a, b, c]: [&Node; 3]) -> Result<()> {
     c.order(&["verify", "--repair", "--from", "b", "log"])?;
     let lost = "select count(*) from pgaa.repairs where relation = 'public.log' and before ->> 'v' = 'older'";
     ensure!(a.sql(lost)? == "2");
+    accept_lost_writes(cluster, all)?;
     await_all(cluster, &all, "(1,newer) (2,newer)")
 }
 

@@ -2,7 +2,8 @@
 
 use super::stage::{Stage, play_watched, problems};
 use crate::RECOVERY_MAX;
-use Remedy::{Described, Printed};
+use crate::findings::await_finding;
+use Remedy::{Described, Printed, PrintedAnd};
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -18,6 +19,8 @@ type Step = fn(&Stage<'_>, [&Node; 3]) -> Result<()>;
 enum Remedy {
     /// The statement or command that `status` prints is run.
     Printed,
+    /// The same, and then a step for another finding.
+    PrintedAnd(Step),
     /// `status` has these words, and the step does what they ask for.
     Described(&'static str, Step),
 }
@@ -204,7 +207,11 @@ const FAULTS: [Fault; 20] = [
         inject: |stage, _| {
             stage.concurrently("update keyless set n = 1", "update keyless set n = 2")
         },
-        remedy: Printed,
+        remedy: PrintedAnd(|stage, [_, _, c]| {
+            await_finding(stage.cluster, &[c], "writes_lost", ": 1")?;
+            ensure!(c.order(&["conflict", "show"])?.contains("public.keyless"));
+            c.order(&["conflict", "accept", "--all"]).map(drop)
+        }),
     },
     Fault {
         name: "one unique value twice",
@@ -387,6 +394,10 @@ impl Fault {
         );
         match self.remedy {
             Printed => run_printed(stage, finder, &finding.command)?,
+            PrintedAnd(step) => {
+                run_printed(stage, finder, &finding.command)?;
+                step(stage, stage.members)?;
+            }
             Described(words, step) => {
                 ensure!(finding.command.contains(words), "{finding:?}");
                 step(stage, stage.members)?;

@@ -9,7 +9,7 @@ use anyhow::{Result, ensure};
 use pgaa_harness::answers::{await_admin_answer, await_answer};
 use pgaa_harness::session::Session;
 
-const TABLE: &str =
+pub(super) const TABLES: &str =
     "create table t (id int primary key, v int); create table gate (id int primary key)";
 
 fn add(amount: i32, id: i32) -> String {
@@ -20,7 +20,7 @@ fn add(amount: i32, id: i32) -> String {
 fn both_sides_of_a_partition_write_and_their_conflicts_make_one_incident() -> Result<()> {
     play_with_locks(2, "", |cluster| {
         let all @ [a, b] = cluster.each()?;
-        cluster.change_schema(TABLE)?;
+        cluster.change_schema(TABLES)?;
         write_everywhere(cluster, a, "insert into t values (1, 0), (2, 0)")?;
         cluster.net.isolate("b")?;
         for id in [1, 2] {
@@ -107,7 +107,7 @@ fn each_orphan_and_each_key_that_both_sides_have_written_is_reported() -> Result
 fn a_server_that_returns_writes_only_when_it_has_caught_up() -> Result<()> {
     play_with_locks(2, "", |cluster| {
         let all @ [a, b] = cluster.each()?;
-        cluster.change_schema(TABLE)?;
+        cluster.change_schema(TABLES)?;
         write_everywhere(cluster, a, "insert into t values (1, 0)")?;
         a.kill9_all()?;
         b.application_sql("insert into gate select generate_series(1, 100000)")?;
@@ -134,7 +134,7 @@ fn a_server_that_returns_writes_only_when_it_has_caught_up() -> Result<()> {
 fn lag_skips_no_lock_but_a_broken_stream_is_an_absence() -> Result<()> {
     play_with_locks(2, "", |cluster| {
         let all @ [a, b] = cluster.each()?;
-        cluster.change_schema(TABLE)?;
+        cluster.change_schema(TABLES)?;
         write_everywhere(cluster, a, "insert into t values (1, 0), (2, 0)")?;
         let blocker = block_stream(b, "gate")?;
         a.application_sql("insert into gate values (1)")?;

@@ -1,45 +1,21 @@
-//! The judge of the locks: clients on all nodes share accounts, a queue of jobs, unique names, parents and numbers, during a fault or a command.
+//! The judge of the locks: clients on all nodes share wallets, a queue of tasks, unique names, parents and numbers, during a fault or a command.
 //!
-//! A round without a partition MUST end without any conflict, with the right sums, with each job done once, and with no orphan or
+//! A round without a partition MUST end without any conflict, with the right sums, with each task done once, and with no orphan or
 //! repeated number. After a partition the
 //! nodes must agree, and any conflict needs an incident.
 
 use super::{await_presence, block_stream, ensure_no_conflict, play_with_locks, write_everywhere};
 use crate::{RECOVERY_MAX, seconds};
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 use pgaa_harness::answers::{await_admin_answer, await_answer};
 use pgaa_harness::cluster::Cluster;
+use pgaa_harness::contention::{ERRORS, ROWS, SCHEMA, with_clients};
 use pgaa_harness::node::Node;
-use pgaa_harness::session::{Session, sqlstate};
+use pgaa_harness::session::Entrance;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
-use std::thread::{self, sleep};
+use std::thread::sleep;
 use std::time::Duration;
-
-const SCHEMA: &str = "
-    create table account (branch int, id int, balance int, primary key (branch, id));
-    create table entry (id uuid primary key default gen_random_uuid(), branch int, account int, amount int);
-    create table job (id int primary key, is_done bool default false);
-    create index on job (id) where not is_done;
-    create table run (id uuid primary key default gen_random_uuid(), job int);
-    create table parent (id serial primary key, name text unique);
-    create table child (id serial primary key, parent int references parent on delete cascade);
-    create table ticket (id serial primary key, guard text, number int)";
-
-const ROWS: &str = "
-    delete from account; delete from entry; delete from job; delete from run; truncate parent, child, ticket;
-    insert into account select branch, id, 0 from generate_series(0, 2) branch, generate_series(0, 39) id;
-    insert into job select generate_series(1, 3000)";
-
-/// The accounts that differ from their entries, the sum of all, the jobs that have not run as often as they are done, the orphans, and
-/// the numbers that were given twice, with their guards.
-const ERRORS: &str = "
-    select (select count(*) from account a where balance <> (select coalesce(sum(amount), 0) from entry where (branch, account) = (a.branch, a.id))),
-           (select sum(balance) from account),
-           (select count(*) from job left join (select job, count(*) from run group by 1) r on r.job = id where coalesce(count, 0) <> is_done::int),
-           (select count(*) from child c where not exists (select from parent where id = c.parent)),
-           (select coalesce(string_agg(t::text, ' '), '0') from (select guard, number, array_agg(id) from ticket group by 1, 2 having count(*) > 1) t)";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Event {
@@ -87,43 +63,11 @@ fn run_round(cluster: &Cluster, seed: u64) -> Result<()> {
         all[random.random_range(0..all.len())],
     );
     write_everywhere(cluster, all[random.random_range(0..all.len())], ROWS)?;
-    let (is_over, commits) = (&AtomicBool::new(false), &[0; 3].map(AtomicU64::new));
-    let await_commits = || {
-        let before = commits.each_ref().map(|it| it.load(SeqCst));
-        let have_committed = |_: &Cluster| {
-            commits
-                .iter()
-                .zip(before)
-                .all(|(it, before)| it.load(SeqCst) >= before + 40)
-                .then_some(())
-                .context("too few")
-        };
-        cluster
-            .eventually(RECOVERY_MAX, "all nodes commit", have_committed)
-            .map(drop)
-    };
-    let all = &all;
-    thread::scope(|scope| {
-        let start = |client: usize| {
-            scope.spawn(move || {
-                run_client(
-                    (all[client % 3], client % 3),
-                    seed * 6 + client as u64,
-                    &commits[client % 3],
-                    is_over,
-                )
-            })
-        };
-        let clients: Vec<_> = (0..6).map(start).collect();
-        let outcome = await_commits()
-            .and_then(|()| cause(cluster, event, victim, &await_commits))
-            .and_then(|()| await_commits());
-        is_over.store(true, SeqCst);
-        clients
-            .into_iter()
-            .try_for_each(|it| it.join().ok().context("panicked")?)
-            .and(outcome)
+    let entrances = Vec::from_iter(all.iter().map(|it| Entrance::of(it)));
+    let commits = with_clients(&entrances, seed, |await_commits| {
+        cause(cluster, event, victim, await_commits)
     })?;
+    let all = &all;
     cluster.await_assembly(RECOVERY_MAX)?;
     await_presence(cluster)?;
     all.iter()
@@ -162,8 +106,8 @@ fn cause(
             .stop_postgres()
             .and_then(|()| victim.start_postgres()),
         Event::Migrate => victim
-            .application_sql("alter table account add note text")
-            .and_then(|_| victim.application_sql("alter table account drop note"))
+            .application_sql("alter table wallet add note text")
+            .and_then(|_| victim.application_sql("alter table wallet drop note"))
             .map(drop),
         Event::StallStream => block_stream(victim, "run")?
             .query("select pg_sleep(4); commit")
@@ -193,7 +137,7 @@ fn cause(
 /// Checks that the nodes agree and that each table with a conflict has an incident, and forgets both.
 fn settle_conflicts(cluster: &Cluster) -> Result<()> {
     let all = cluster.all();
-    let digest = "select (select md5(string_agg(a::text, '' order by a)) from account a), (select count(*) from job where is_done)";
+    let digest = "select (select md5(string_agg(a::text, '' order by a)) from wallet a), (select count(*) from task where is_done)";
     cluster.eventually(RECOVERY_MAX, "the nodes agree", |_| {
         await_answer(cluster, &all, digest, &all[0].application_sql(digest)?)
     })?;
@@ -213,105 +157,4 @@ fn settle_conflicts(cluster: &Cluster) -> Result<()> {
     }
     all.iter()
         .try_for_each(|it| it.sql("delete from pgaa.conflict_history").map(drop))
-}
-
-/// Most transfers stay in the node's own branch. Some lock their accounts in any order, and so meet deadlocks.
-fn random_transaction(random: &mut StdRng, branch: usize) -> String {
-    if random.random_bool(0.3) {
-        return guarded_transaction(random);
-    } else if random.random_bool(0.3) {
-        return "with next as (select id from job where not is_done order by id limit 1 for update skip locked),
-                     done as (update job set is_done = true where id = (table next) returning id)
-                insert into run (job) table done"
-            .to_owned();
-    }
-    let mut account = || {
-        if random.random_bool(0.7) {
-            (branch, random.random_range(0..40))
-        } else {
-            (random.random_range(0..3), random.random_range(0..3))
-        }
-    };
-    let mut accounts = [(account(), 7), (account(), -7)];
-    if random.random_bool(0.98) {
-        accounts.sort_unstable();
-    }
-    let (reads_first, level) = (
-        random.random_bool(0.3),
-        if random.random_bool(0.2) {
-            "repeatable read"
-        } else {
-            "read committed"
-        },
-    );
-    let book = |((branch, id), amount): ((usize, i32), i32)| {
-        let row = format!("(branch, id) = ({branch}, {id})");
-        // The lock alone must make the earlier holders' entries visible.
-        let balance = if reads_first {
-            format!("(select sum(amount) from entry where (branch, account) = ({branch}, {id}))")
-        } else {
-            format!("balance + {amount}")
-        };
-        let lock = if reads_first {
-            format!("select from account where {row} for update;")
-        } else {
-            String::new()
-        };
-        format!(
-            "{lock} insert into entry (branch, account, amount) values ({branch}, {id}, {amount}); update account set balance = {balance} where {row};"
-        )
-    };
-    format!(
-        "set transaction isolation level {level}; {}",
-        accounts.map(book).concat()
-    )
-}
-
-/// Relies on a constraint, an advisory lock, a table lock or the isolation level.
-fn guarded_transaction(random: &mut StdRng) -> String {
-    let name = random.random_range(0..8);
-    let take = |guard: &str| {
-        format!(
-            "insert into ticket (guard, number) select '{guard}', count(*) from ticket where guard = '{guard}'"
-        )
-    };
-    match random.random_range(0..20) {
-        0..4 => format!("insert into parent (name) values ('{name}') on conflict do nothing"),
-        4..9 => format!("insert into child (parent) select id from parent where name = '{name}'"),
-        9..12 => format!("delete from parent where name = '{name}'"),
-        12..16 => format!(
-            "select pg_advisory_xact_lock({name}); {}",
-            take(&name.to_string())
-        ),
-        16 => format!("lock ticket in share row exclusive mode; {}", take("table")),
-        _ => format!(
-            "set transaction isolation level serializable; {}",
-            take("serializable")
-        ),
-    }
-}
-
-fn run_client(
-    (node, branch): (&Node, usize),
-    seed: u64,
-    commits: &AtomicU64,
-    is_over: &AtomicBool,
-) -> Result<()> {
-    let (mut random, mut kept) = (StdRng::seed_from_u64(seed), None);
-    while !is_over.load(SeqCst) {
-        sleep(Duration::from_millis(random.random_range(0..20)));
-        let Some(session) = kept.take().or_else(|| Session::open(node).ok()) else {
-            continue;
-        };
-        match session.query(&random_transaction(&mut random, branch)) {
-            Ok(_) => _ = commits.fetch_add(1, SeqCst),
-            Err(error) => match sqlstate(&error) {
-                Some("40001" | "40P01" | "23503") => {}
-                None | Some("57P01" | "57P02") => continue,
-                Some(_) => bail!(error),
-            },
-        }
-        kept = Some(session);
-    }
-    Ok(())
 }

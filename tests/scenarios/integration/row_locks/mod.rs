@@ -4,6 +4,7 @@ mod absences;
 mod clocks;
 mod constraints;
 mod judge;
+mod restarts;
 mod sequences;
 mod statements;
 mod tables;

@@ -6,7 +6,7 @@ use crate::verify::verify;
 use crate::{ASSEMBLY_MAX, RECOVERY_MAX};
 use anyhow::{Context, Result, ensure};
 use pgaa_core::verify::ComparisonResult;
-use pgaa_harness::answers::await_answer;
+use pgaa_harness::answers::{await_admin_answer, await_answer};
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::node::Node;
 use pgaa_harness::scenario::play_unstarted;
@@ -178,6 +178,33 @@ fn a_job_that_is_due_while_the_home_moves_runs_once() -> Result<()> {
             "select pg_sleep_until('{due}'::timestamptz + interval '1 min')"
         ))?;
         await_answer(cluster, &rest, ticks, "0 1")
+    })
+}
+
+#[test]
+fn a_job_that_is_created_while_the_scheduler_catches_up_does_not_run_early() -> Result<()> {
+    play_unstarted(1, |cluster| {
+        let all @ [a] = cluster.each()?;
+        a.amend("postgresql.conf", SCHEDULERS)?;
+        cluster.boot(&all)?;
+        await_home(cluster, &all)?;
+        a.sql("create extension pg_cron; create table public.tick (job text)")?;
+        a.stop_postgres()?;
+        a.start_postgres()?;
+        await_home(cluster, &all)?;
+        let has_started =
+            "select count(*) from pg_stat_activity where application_name = 'pg_cron scheduler'";
+        await_admin_answer(cluster, &all, has_started, "1")?;
+        // Without a job or a run on record, it goes through the last five minutes, at one minute per second.
+        a.sql(
+            "select cron.schedule(to_char(now() at time zone 'UTC', 'MI HH24 * * *'), 'insert into public.tick values (0)');
+             select cron.schedule('* * * * *', 'insert into public.tick values (1)')",
+        )?;
+        await_admin_answer(cluster, &all, "select count(*) > 0 from public.tick", "t")?;
+        a.sql("select pg_sleep(5)")?;
+        let ticks = a.sql("select job from public.tick")?;
+        ensure!(ticks == "1", "{ticks}");
+        Ok(())
     })
 }
 

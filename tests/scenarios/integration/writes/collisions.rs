@@ -54,9 +54,23 @@ fn streams_continue_past_all_kinds_of_refused_rows_without_agents() -> Result<()
 
 #[test]
 fn rows_that_are_being_written_end_as_one_on_all_nodes() -> Result<()> {
-    let schema = "create table device (id bigserial primary key, name text unique, seen timestamptz);
-        create table person (id int primary key, mail text unique, seen timestamptz); insert into person values (1, '1'), (2, '2'), (3, '3')";
-    play_with(schema, |cluster, all| {
+    collide_while_writing(0)
+}
+
+#[test]
+fn rows_that_are_being_written_end_as_one_while_all_streams_lag() -> Result<()> {
+    collide_while_writing(8)
+}
+
+fn collide_while_writing(lag_s: u64) -> Result<()> {
+    let schema = format!(
+        "create table device (id bigserial primary key, name text unique, seen timestamptz);
+        create table person (id int primary key, mail text unique, seen timestamptz); insert into person values (1, '1'), (2, '2'), (3, '3');
+        create table delay (id bigserial primary key, until timestamptz default now() + '{lag_s} s');
+        create function wait() returns trigger language plpgsql as $$ begin perform pg_sleep_until(new.until); return new; end $$;
+        create trigger wait before insert on delay for each row execute function wait(); alter table delay enable replica trigger wait"
+    );
+    play_with(&schema, |cluster, all| {
         let upsert = "insert into device (name) values ('pump') on conflict (name) do update set seen = clock_timestamp();
             update person set seen = clock_timestamp() where mail = 'same';";
         cluster.net.isolate("a")?;
@@ -69,12 +83,17 @@ fn rows_that_are_being_written_end_as_one_on_all_nodes() -> Result<()> {
             let device = node.application_sql("select id from device")?;
             contenders.push(format!("('removed', {device}), ('undone', {id})"));
             load.repeat(node, ("collide", upsert), Rate::PerSecond(20))?;
+            load.repeat(
+                node,
+                ("delay", "insert into delay default values"),
+                Rate::PerSecond(2),
+            )?;
         }
         cluster.net.heal()?;
         let holders = "select (select id from device), (select id from person where mail = 'same'),
                               (select count(*) from person where mail = id::text)";
         cluster.eventually(
-            seconds(60),
+            seconds(60 + 10 * lag_s),
             "all nodes have the same two rows, and the others are undone",
             |_| {
                 let found = all.map(|node| node.application_sql(holders).unwrap_or_default());

@@ -64,7 +64,7 @@ impl Authority {
         }
     }
 
-    /// The key of the root above a CA's certificate, or else that CA's own. Only a routine rotation keeps it.
+    /// The key of the root above a CA's certificate, or the CA's own key if it has no root. Only a routine rotation keeps this key.
     #[must_use]
     pub fn root_key(ca_der: &[u8]) -> Option<KeyPrint> {
         match names::find_extension(ca_der, ROOT_OID) {

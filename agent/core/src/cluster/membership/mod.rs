@@ -68,7 +68,7 @@ pub struct KeyChange {
     /// The CA before it, if nobody else can know the old keys: then sessions and join tokens stay.
     #[serde(default)]
     pub routine_after: Option<KeyPrint>,
-    /// How many nodes had been removed when these keys were made. None of those knows them.
+    /// How many nodes had been removed when these keys were made. None of those nodes knows the keys.
     #[serde(default)]
     pub removed_before: u32,
 }

@@ -74,7 +74,7 @@ pub struct Tombstone {
     /// all members had what it wrote?
     #[serde(default)]
     pub unsettled: bool,
-    /// Its own key, by which it learns of its removal after a rotation. A compromised node has none.
+    /// The removed node's own key, by which it can still learn of its removal after a rotation. `None` for a compromised node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<KeyPrint>,
 }

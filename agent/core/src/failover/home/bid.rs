@@ -114,18 +114,6 @@ impl Home {
     }
 
     fn begin_tenure(&mut self, tenure: Tenure, inputs: &HomeInputs<'_>, log: &mut BalancerLog) {
-        let is_forced = self.request == Some(Request::Force);
-        let unknown = inputs.others.iter().filter(|it| {
-            let is_holder = self
-                .stored
-                .latest
-                .is_some_and(|latest| latest.node == it.node);
-            let may_have_stood_in = self.stored.is_behind && !it.is_heard && it.site.is_some();
-            is_holder && (is_forced || !it.has_server()) || is_forced && may_have_stood_in
-        });
-        for node in unknown.map(|it| it.node).collect::<Vec<_>>() {
-            self.note_unfenced_holder(node, inputs.now.wall);
-        }
         (self.serving, self.stored.latest) = (Some(tenure), Some(tenure));
         (self.bid, self.closing, self.request) = (None, None, None);
         (self.stored.is_unfenced, self.stored.is_behind) = (true, false);

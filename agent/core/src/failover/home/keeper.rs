@@ -8,7 +8,7 @@ use super::message::{HomeKey, HomeMessage, Standing};
 use super::route::Route;
 use super::state::{Home, HomeObstacle, Request, StoredHome};
 use crate::ids::NodeId;
-use crate::time::{Mono, Wall};
+use crate::time::Mono;
 use crate::timer::LongTimer;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -298,26 +298,6 @@ impl HomeKeeper {
             .flat_map(|it| &it.followed)
             .copied()
             .collect()
-    }
-
-    /// The time since which applications have written on this node in place of `member`, although this node may lack that member's last
-    /// commits.
-    #[must_use]
-    pub fn replaced_since(&self, member: NodeId) -> Option<Wall> {
-        let since = |home: &Home| {
-            let former = home.stored.unfenced_holders.get(&member)?;
-            (former.has_admitted || self.log.may_have_sessions(&home.key)).then_some(former.since)
-        };
-        self.homes.values().filter_map(since).min()
-    }
-
-    /// Records that this node has succeeded `member` as the holder of a lease, without a fence.
-    ///
-    /// Applications count as having relied on the new home, whether or not they use a balancer.
-    pub fn note_lost_lease_holder(&mut self, member: NodeId, since: Wall) {
-        if let Some(home) = self.homes.get_mut(&HomeKey::Mesh) {
-            home.note_unfenced_holder(member, since).has_admitted = true;
-        }
     }
 
     /// The sessions that must end now.

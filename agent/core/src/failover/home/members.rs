@@ -15,8 +15,6 @@ pub struct CaughtUp {
     pub with_server: Option<Mono>,
     /// This node has applied all changes of the member that any node had received at this time. The member's server didn't answer then.
     pub with_received: Option<Mono>,
-    /// Like `with_server`, but the incidents among those commits have been recorded too.
-    pub with_incidents: Option<Mono>,
 }
 
 /// One member, as the deciding node sees it.

@@ -8,7 +8,6 @@
 mod balancers;
 mod bid;
 mod closing;
-mod former;
 mod keeper;
 mod members;
 mod message;

@@ -3,14 +3,13 @@
 use super::balancers::{Answer, BalancerLog};
 use super::bid::Bid;
 use super::closing::Closing;
-use super::former::UnfencedHolder;
 use super::members::{HomeInputs, HomeMember};
 use super::message::{Acknowledgement, HomeKey, HomeView, Standing, Tenure};
 use super::route::Route;
 use crate::ids::NodeId;
 use crate::time::Mono;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// What a node keeps of a home across restarts.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -21,8 +20,6 @@ pub(super) struct StoredHome {
     pub(super) is_unfenced: bool,
     /// May this node lack commits that the home made while it was away?
     pub(super) is_behind: bool,
-    /// The former holders that this node has succeeded without a fence. Their unsent commits may still arrive.
-    pub(super) unfenced_holders: BTreeMap<NodeId, UnfencedHolder>,
 }
 
 /// Why this node doesn't take a home over.
@@ -69,9 +66,6 @@ pub(super) struct Home {
     pub highest_term: u64,
     behind_since: Mono,
     pub occasion_since: Option<Mono>,
-    /// For each former holder that has returned: the time since which it has answered, and has no longer taken this home's writes alongside
-    /// this node.
-    pub returned_since: BTreeMap<NodeId, Mono>,
     /// The members that this node must catch up with.
     pub followed: BTreeSet<NodeId>,
     pub obstacle: Option<HomeObstacle>,
@@ -101,7 +95,6 @@ impl Home {
             highest_term: 0,
             behind_since: now,
             occasion_since: None,
-            returned_since: BTreeMap::new(),
             followed: BTreeSet::new(),
             obstacle: None,
             route: Route::Refuse(Answer::Avoid),
@@ -122,7 +115,8 @@ impl Home {
         }
         self.make_way(inputs, log);
         self.route = self.choose_route(inputs, log);
-        self.track_former_holders(inputs, log);
+        self.stored.is_unfenced |=
+            self.route == Route::LastResort && log.may_have_sessions(&self.key);
         if self.serving.is_some() || self.server(inputs).is_some() {
             self.served_at = inputs.now.mono;
         }

@@ -104,7 +104,7 @@ impl Answers {
         counts: impl Fn(&HomeResponse) -> bool,
     ) -> Result<(), Obstacle> {
         let counts = |voter| self.of.get(&voter).is_some_and(&counts);
-        // The home may or may not count each newcomer. A quorum that needs none of them is one in either case.
+        // The home may or may not count each newcomer. A quorum that needs no newcomer is valid in either case.
         let has_had_home = self.of.values().any(|it| !it.is_newcomer);
         let mut sites = self.sites.clone();
         sites.retain(|voter, _| !(has_had_home && counts(*voter) && self.of[voter].is_newcomer));
@@ -209,13 +209,6 @@ impl Answers {
             && self.of.values().all(|it| it.changed_in.is_none())
             && !others.floor().is_some_and(|floor| floor.is_alone())
             && !others.candidates().is_empty()
-    }
-
-    /// Notifies the host if these answers to a fence request lack the former home's position in its own WAL.
-    pub(super) fn report_unfenced(&self, host: &impl HomeLeaseHost, former: Option<NodeId>) {
-        if let Some(former) = former.filter(|it| !self.has_own_position(*it)) {
-            host.note_unfenced(former);
-        }
     }
 
     pub(super) fn highest_term(&self) -> u64 {

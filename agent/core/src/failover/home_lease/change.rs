@@ -41,8 +41,6 @@ pub async fn catch_up_for_release(host: &impl HomeLeaseHost) -> Result<Release, 
     catch_up(host, me, &fences.needed_by(me)?, || host.positions()).await?;
     let mut voters = fences.voters.iter().copied();
     let divider = voters.find(|voter| fences.has_own_position(*voter));
-    // Only the divider records the former home as unfenced, because the incidents that one node records reach all nodes.
-    fences.report_unfenced(host, vote.home.filter(|_| divider == Some(me)));
     Ok(Release {
         divider,
         values: fences.sequence_values(),

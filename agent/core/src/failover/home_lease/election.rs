@@ -168,7 +168,6 @@ async fn open_term(
     };
     join(complete, await_followers(host, &fences)).await.0?;
     host.voter(|voter| voter.note_floor(fences.floor()));
-    fences.report_unfenced(host, former);
     let adopted = host.begin_term(fences.term_start(host, former, occasion));
     let former = former.and_then(|it| fences.fenced(it));
     run_while_holding(host, adopted, hold)

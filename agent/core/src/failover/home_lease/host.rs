@@ -40,7 +40,7 @@ pub struct Renewal {
     pub has_majority: bool,
     /// Has this call replaced the voter's grant? The first of a connection doesn't.
     pub granted: bool,
-    /// Does the server count that grant? Not before its agent knows the voter as a member.
+    /// Does the home's server count the grant? It doesn't until its agent knows the voter as a member.
     pub counts: bool,
 }
 
@@ -107,7 +107,7 @@ pub struct HomeResponse {
     /// The electorates of the member's earlier votes. It keeps them until it has seen the term of its last vote open, because until then an
     /// earlier term may still be the last one that has opened.
     pub earlier_electorates: BTreeSet<Electorate>,
-    /// No home has counted this member yet. The present one may not know that it has joined.
+    /// No home has counted this member yet. The present home may not know that the member has joined.
     pub is_newcomer: bool,
 }
 
@@ -249,7 +249,7 @@ pub trait HomeLeaseHost {
     async fn spooled(&self) -> Option<Positions>;
     /// A position behind all commits of this node, which its subscribers will reach, and the values of its sequences.
     async fn fence(&self) -> Option<(Lsn, String)>;
-    /// Records the term, which makes late all commits of former homes that this node lacks. Then
+    /// Records the term, so that all commits of former homes that this node lacks become late commits. Then
     /// advances the local sequences to these values, or beyond them.
     async fn begin_term(&self, start: TermStart) -> Option<()>;
 
@@ -258,10 +258,7 @@ pub trait HomeLeaseHost {
         false
     }
 
-    /// Records that writes continue on this node without a fence of the former home, whose unsent commits may still arrive.
-    fn note_unfenced(&self, _former: NodeId) {}
-
-    /// Has this node late commits of this home that are yet to be replayed?
+    /// Are late commits of this home waiting on this node to be replayed?
     async fn has_pending_commits(&self) -> bool {
         false
     }

@@ -78,7 +78,7 @@ async fn run_step(host: &impl HomeLeaseHost, memory: &mut KeeperState) -> bool {
     }
     depose_if_sick(host, vote, memory).await;
     let lease = host.describe(memory.named).await;
-    // This node has voted while its server didn't answer. The others would renew that server's earlier term for ever.
+    // This node has voted while its server didn't answer. Close the server's earlier term, or the others would keep renewing it.
     if let Some(earlier) = lease.filter(|it| it.term < vote.term && it.phase != Phase::Closed) {
         host.enter(earlier.term, Phase::Closed, None).await;
     }

@@ -100,7 +100,7 @@ struct Server {
     probes: Probes,
     answered_at: Option<Mono>,
     sick_at: Option<Mono>,
-    /// The start of the last stall of its disk or its senders that has counted.
+    /// When the last confirmed stall of the server's disk or WAL senders began.
     proven_stall: Option<Mono>,
     /// How long it must be well after `sick_at`, before a site's home returns to it.
     recovery: Duration,
@@ -347,7 +347,7 @@ impl HealthTable {
     /// What the probes find wrong with a server, and for how long it has been.
     fn verdict(&self, node: NodeId, now: Mono) -> Option<(Sickness, Duration)> {
         let (probes, patience) = (self.probes(node)?, self.patience(node));
-        // A stall that has counted needs no further comparison. Otherwise a busy observer would take the server for healthy again, and
+        // A confirmed stall isn't compared with other servers again. Otherwise a busy observer would consider the server healthy again, and
         // its elections would wait for changes that can't arrive.
         let proven = self.servers.get(&node)?.proven_stall;
         let is_proven =

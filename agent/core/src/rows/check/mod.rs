@@ -48,7 +48,7 @@ pub struct CheckedTable {
     pub outlived: BTreeMap<Key, Key>,
     /// Why the table could not be checked to the end.
     pub failed: Option<String>,
-    /// Were rows left untried, because another node decides the table's collisions? It has most likely queued the same rows.
+    /// Were rows left untried, because another node decides the table's collisions? That node has most likely queued the same rows.
     pub has_yielded: bool,
 }
 
@@ -185,7 +185,7 @@ impl CheckedTable {
         self.repaired.is_empty() && self.open.iter().all(told)
     }
 
-    /// The rows that have blocked a repair, and whose collision is left to their own check.
+    /// The rows that have blocked a repair, and that this round has not checked. Their own check must decide the collision.
     #[must_use]
     pub fn unchecked_rivals(&self) -> Vec<Key> {
         let is_new = |key: &&Key| {
@@ -197,7 +197,7 @@ impl CheckedTable {
         self.conflicting.iter().filter(is_new).cloned().collect()
     }
 
-    /// Adds the repairs of a later round, of other rows.
+    /// Adds the repairs of a later round that has checked other rows.
     pub fn add_repairs(&mut self, later: CheckedTable) {
         self.repaired.extend(later.repaired);
         self.conflicting.extend(later.conflicting);
@@ -239,7 +239,7 @@ impl TableCheck<'_> {
         }
     }
 
-    /// A repair expires some seconds after its reading, so a few batches are read and repaired before the next ones.
+    /// A repair expires some seconds after its rows were read, so a few batches are read and repaired before the next ones.
     async fn settle_batches<H: Rows>(
         &mut self,
         host: &H,
@@ -283,7 +283,7 @@ impl TableCheck<'_> {
                 false => BATCHES_AT_ONCE.min(at_once * 2),
             };
         }
-        // After an error a repair may still be in transit, so the lease has to expire.
+        // After an error a repair may still be in transit, so the lease is then left to expire instead of being released.
         if is_granted.is_some() {
             request_lease(host, table, CollisionLease::Release).await?;
         }

@@ -32,7 +32,7 @@ pub(super) fn awaited_author(
     voters.counted_voters().find(is_awaited).copied()
 }
 
-/// An unreachable member that has announced a commit, if that has neither arrived nor is known to have failed.
+/// An unreachable member whose announced commit has not arrived, and is not known to have failed.
 pub(super) fn unsent_author(
     answers: &Answers,
     observation: &LeaseObservation,

@@ -52,7 +52,7 @@ pub struct LeaseObservation {
     pub waiting: bool,
     /// Has a transaction used the lease since the last observation?
     pub used: bool,
-    /// The newest end mark of each followed member. All its earlier changes are here.
+    /// The newest end mark of each followed member. All of that member's earlier changes have arrived.
     pub marks: BTreeMap<Ordinal, Term>,
     /// The number of each node's newest change that is here. Only known while a transaction waits.
     pub changes: BTreeMap<NodeId, u64>,
@@ -69,7 +69,7 @@ pub struct LeaseVoters<'a> {
     pub without: &'a BTreeSet<NodeId>,
     /// The others whose changes this node applies, now or when they are back.
     pub followed: &'a BTreeMap<NodeId, Ordinal>,
-    /// Those of them that are up: only their end marks are awaited.
+    /// The followed members that are up: only their end marks are awaited.
     pub reachable: &'a BTreeMap<NodeId, Ordinal>,
     /// The newest lease that this node has granted as a member.
     pub newest: Term,
@@ -144,7 +144,7 @@ pub enum LeaseObstacle {
     },
     /// Changes of this node, under its last lease, have not arrived yet.
     Behind(NodeId),
-    /// This node can't be reached, and may have committed a change that no other node has.
+    /// The named node is unreachable, and may have committed a change that no other node has.
     Unsent(NodeId),
 }
 
@@ -407,7 +407,8 @@ impl LeaseClient {
             return self.give_up(pending, voters, Mono(0));
         }
         if is_granted(pending, voters) {
-            // This node has told the requester of a newer lease which one was its last.
+            // This node has since granted a newer lease, and told its requester which lease it held last. Taking this one would falsify
+            // that.
             if voters.newest > pending.term {
                 return self.give_up(pending, voters, now);
             }

@@ -27,7 +27,7 @@ pub struct Granted {
     /// common, so the next holder learns of every earlier lease.
     #[serde(default)]
     pub leases: BTreeMap<NodeId, Term>,
-    /// The greatest one that came with a grant.
+    /// The greatest announcement that came with a granted request.
     #[serde(default)]
     pub announcement: Option<Announcement>,
 }
@@ -86,7 +86,7 @@ impl Voter {
         &self.granted
     }
 
-    /// The state that must be stored before an answer is sent. Its announcement covers all of that term, so only the first commit
+    /// The state that must be stored before an answer is sent. Its announcement covers the whole term, so only a term's first commit
     /// waits for the disk.
     #[must_use]
     pub fn durable(&self) -> Granted {

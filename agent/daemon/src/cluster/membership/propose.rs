@@ -71,7 +71,7 @@ pub(super) async fn propose_change(
     mut proposer: Proposer,
     target: Option<RemovalTarget>,
 ) -> anyhow::Result<Outcome> {
-    // After a rotation the members tell this only in an exchange of records.
+    // After a rotation, a node learns of its own removal only through an exchange of records.
     if node.cluster.is_removed() && target.is_some_and(|it| it.node == node.id()) {
         return Ok(Outcome::Removed);
     }

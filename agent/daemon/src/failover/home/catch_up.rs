@@ -1,5 +1,4 @@
-//! Measures how far this node has applied a member's commits. If the member is a former home, it also records the conflicts of its late
-//! commits as incidents.
+//! Measures how far this node has applied a member's commits.
 
 use super::sends_changes;
 use crate::failover::durability;
@@ -8,11 +7,10 @@ use crate::failover::sickness::health_of;
 use crate::local::providers;
 use crate::state::context::FailoverContext;
 use anyhow::Context;
-use log::{debug, warn};
+use log::debug;
 use pgaa_core::cluster::roster::Roster;
 use pgaa_core::failover::home_lease::Positions;
 use pgaa_core::ids::{Lsn, NodeId, pglogical_node_name};
-use pgaa_core::time::Mono;
 use pgaa_postgres::HomeConnection;
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,10 +29,7 @@ pub async fn follow(node: Arc<FailoverContext>, member: NodeId) {
     loop {
         let begun = homes.now();
         match catch_up_with_server(&node, member, &mut link).await {
-            Ok(()) => {
-                homes.note_caught_up(member, |it| it.with_server = Some(begun));
-                record_incidents(&node, member, begun).await;
-            }
+            Ok(()) => homes.note_caught_up(member, |it| it.with_server = Some(begun)),
             Err(error) => {
                 debug!("the position of {member} is unknown: {error:#}");
                 let begun = homes.now();
@@ -184,20 +179,4 @@ pub fn received_of(node: &FailoverContext, members: &[NodeId]) -> Positions {
         Some((*member, found.position.max(spooled)))
     };
     members.iter().filter_map(received).collect()
-}
-
-async fn record_incidents(node: &FailoverContext, member: NodeId, as_of: Mono) {
-    let homes = &node.failover.homes;
-    if let Some(since) = homes.keeper.with(|keeper, _| keeper.replaced_since(member))
-        && let Ok(provider) = provider_name(node, member)
-        && let Err(error) = node
-            .postgres
-            .home
-            .record_late_conflicts((member, &provider), since)
-            .await
-    {
-        warn!("the conflicts of a former home are recorded as incidents later: {error}");
-        return sleep(WAIT_MAX).await;
-    }
-    homes.note_caught_up(member, |it| it.with_incidents = Some(as_of));
 }

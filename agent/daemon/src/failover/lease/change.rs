@@ -18,7 +18,8 @@ use tokio::time::sleep;
 /// The interval between two checks whether transactions have ended.
 const WRITERS_PERIOD: Duration = Duration::from_millis(50);
 
-/// How long a node waits for the divider before it asks the members again, which makes each read all its sequences.
+/// How long a node waits for another to divide the sequences before it asks the members again. Each request makes every member read all its
+/// sequences.
 const DIVISION_WAIT: Duration = Duration::from_secs(10);
 
 /// Returns when the server enforces this agent's `[writes]`.

@@ -7,7 +7,7 @@ use crate::state::agent::AgentState;
 use crate::state::context::FailoverContext;
 use crate::state::home_lease::LeaseState;
 use log::debug;
-use pgaa_base::config::{NetworkProfile, WriteMode};
+use pgaa_base::config::NetworkProfile;
 use pgaa_core::cluster::lifecycle::Stage;
 use pgaa_core::cluster::membership::membership_voters;
 use pgaa_core::cluster::roster::Roster;
@@ -531,17 +531,6 @@ impl HomeLeaseHost for LeaseHost<'_> {
             end_blockers(self.node, &holders, "the election of a home").await
         };
         ok_or_log("ending blockers", ended.await) == Some(true)
-    }
-
-    fn note_unfenced(&self, former: NodeId) {
-        // Late commits become incidents only where they aren't withdrawn. They are withdrawn with one writer, and for a site's home as long
-        // as that home has a lease.
-        let writes = &self.node.settings.writes;
-        let is_withdrawn = self.key().site().is_some() && writes.has_lease_for(self.key());
-        if writes.mode != WriteMode::Home && !is_withdrawn {
-            let keeper = &self.node.failover.homes.keeper;
-            keeper.with(|it, _| it.note_lost_lease_holder(former, self.wall()));
-        }
     }
 
     async fn begin_term(&self, start: TermStart) -> Option<()> {

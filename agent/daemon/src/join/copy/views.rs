@@ -1,4 +1,5 @@
-//! Copies the rows of materialized views. That follows the indexes, because a dump creates a view that needs a primary key with those.
+//! Copies the rows of materialized views. This step follows the indexes, because a dump creates a view that depends on a primary key
+//! together with the indexes.
 
 use super::is_transient;
 use super::rows::{origin_name, transfer_rows};
@@ -10,7 +11,7 @@ use std::collections::BTreeSet;
 /// The step that follows all views. The snapshot may be gone after it.
 const VIEWS: &str = "views";
 
-/// Copies the views that aren't `done`, and releases the snapshot. One that can't be stored here keeps nobody from joining.
+/// Copies the views that aren't `done`, and releases the snapshot. A view that can't be stored here doesn't fail the join.
 pub(super) async fn copy_views(
     node: &JoinContext,
     server: &Source,
@@ -21,7 +22,7 @@ pub(super) async fn copy_views(
         return Ok(());
     }
     for view in server.reader(plan).await?.views().await? {
-        // Only the steps of tables have a dot.
+        // A dot in a step's name would mark it as a table's step.
         let step = format!("view {}", view.name.replace('.', " "));
         if done.contains(&step) || view.since_snapshot == TableSinceSnapshot::Dropped {
             continue;

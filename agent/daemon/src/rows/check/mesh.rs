@@ -1,7 +1,7 @@
 //! The members, as the row check sees them.
 
 use crate::rows::participants::Participants;
-use futures_util::future::try_join_all;
+use futures_util::future::{join_all, try_join_all};
 use pgaa_base::deadlines::TimedAttempt;
 use pgaa_core::deadline::Patience;
 use pgaa_core::ids::NodeId;
@@ -11,14 +11,20 @@ use pgaa_core::rows::{
 use pgaa_core::verify::{ComparisonFailure, Key, Range};
 use pgaa_network::peer::{CheckAnswer, RowCheckRequest, TableCompareRequest};
 use std::collections::BTreeSet;
+use std::convert::Infallible;
 use std::time::Duration;
 use tokio::sync::Mutex;
+use tokio::time::sleep;
+
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// All members, by their agents.
 pub struct MemberRows<'a> {
     participants: &'a Participants<'a>,
     /// The tables whose keys are known to be the same on all nodes.
     agreed: Mutex<BTreeSet<String>>,
+    /// The collision leases that this node holds, by grantor and table.
+    grants: Mutex<BTreeSet<(NodeId, String)>>,
     attempt: TimedAttempt,
     first_reading: fn(Vec<Key>) -> RowCheckRequest,
     departing: Vec<NodeId>,
@@ -33,6 +39,7 @@ impl<'a> MemberRows<'a> {
         MemberRows {
             participants,
             agreed: Mutex::default(),
+            grants: Mutex::default(),
             attempt: TimedAttempt::start("repairing rows", ORDER_MAX),
             // The deletes decide whether the row of a departing node counts.
             first_reading: match departing.is_empty() {
@@ -53,7 +60,7 @@ impl<'a> MemberRows<'a> {
         }
     }
 
-    /// The same for a large part of a table. Comparing it again by ranges is cheaper than comparing each row.
+    /// As `for_differing_rows`, for a large part of a table. Comparing the table again by ranges is cheaper than comparing each row.
     pub fn for_bulk_repair(participants: &'a Participants<'a>) -> MemberRows<'a> {
         MemberRows {
             queues_table: true,
@@ -87,6 +94,22 @@ impl<'a> MemberRows<'a> {
             Ok((at, states))
         } else {
             Err(self.participants.unexpected_answer(of))
+        }
+    }
+
+    /// A fence can take longer than a lease lasts. Without renewals, the nodes would keep taking a table from each other.
+    async fn keep_leases(&self) -> Infallible {
+        loop {
+            sleep(RENEWAL_INTERVAL).await;
+            let grants = self.grants.lock().await.clone();
+            let lease = CollisionLease::Renew(self.patience().limit(ORDER_MAX));
+            // The renewal before the next repair reports a lease that is lost.
+            join_all(
+                grants
+                    .iter()
+                    .map(|(of, table)| self.lease(*of, table, lease)),
+            )
+            .await;
         }
     }
 
@@ -142,7 +165,10 @@ impl Rows for MemberRows<'_> {
     }
 
     async fn fence(&self) -> Result<(), ComparisonFailure> {
-        self.participants.fence().await
+        tokio::select! {
+            passed = self.participants.fence() => passed,
+            never = self.keep_leases() => match never {},
+        }
     }
 
     async fn fetch(
@@ -197,12 +223,16 @@ impl Rows for MemberRows<'_> {
         table: &str,
         lease: CollisionLease,
     ) -> Result<bool, ComparisonFailure> {
-        Ok(matches!(
-            self.participants
-                .check(of, table, RowCheckRequest::Lease(self.me(), lease))
-                .await?,
-            CheckAnswer::Granted(true)
-        ))
+        let request = RowCheckRequest::Lease(self.me(), lease);
+        let answer = self.participants.check(of, table, request).await?;
+        let is_granted = matches!(answer, CheckAnswer::Granted(true));
+        let (mut grants, grant) = (self.grants.lock().await, (of, table.to_owned()));
+        if is_granted && lease != CollisionLease::Release {
+            grants.insert(grant);
+        } else {
+            grants.remove(&grant);
+        }
+        Ok(is_granted)
     }
 
     fn damaged(&self) -> Vec<usize> {

@@ -90,7 +90,7 @@ pub async fn answer_request(
     } else {
         node.rows.reading_slot().await
     };
-    // Another node may still have its rows, and a repair would spread them.
+    // Another node may still have a late commit's rows, and a repair would spread them.
     let writes = &node.settings.writes;
     if (writes.mode == WriteMode::Home || writes.has_site_lease())
         && sql.rows.has_pending_commits().await?
@@ -233,7 +233,7 @@ async fn run_once(node: &Arc<RowsContext>, state: &mut CheckState) -> anyhow::Re
         }
     }
     let begun = node.clocks.mono();
-    // The writers have stopped when the last heartbeat is known.
+    // `leave_after`, the last heartbeat, is set only after this node's writers have stopped.
     let leaves = lifecycle.stage == Stage::Leaving && lifecycle.leave_after.is_some();
     let may_skip = !leaves && !is_any_edge_down(node);
     let progress = node
@@ -359,7 +359,7 @@ async fn check_queue(
 enum Remaining {
     /// Rows that are not the same yet.
     Open,
-    /// The same, while another node works on them.
+    /// Rows that still differ, and that another node is repairing.
     Yielded,
     /// Only rows that wait for an operator.
     AwaitingOperator,
@@ -483,7 +483,8 @@ async fn check_round(
     })
 }
 
-/// Only the newer row's check decides a collision, and in a long queue its turn may be far off.
+/// Checks the rows that have blocked repairs at once. Only the check of the newer row decides a collision, and that row may be far back in
+/// a long queue.
 async fn check_rivals(
     participants: &Participants<'_>,
     rounds: &mut BTreeMap<String, CheckedTable>,
@@ -495,7 +496,7 @@ async fn check_rivals(
     if rivals.is_empty() {
         return;
     }
-    // They are queued anyway, so a failure only delays them.
+    // These rows are queued anyway, so a failure only delays them.
     let found = check_rows(&MemberRows::new(participants), &rivals, true).await;
     for (table, later) in found.unwrap_or_default() {
         rounds.entry(table).or_default().add_repairs(later);

@@ -46,7 +46,7 @@ async fn find_incident(node: &RowsContext, id: i64) -> anyhow::Result<Incident> 
     found.with_context(|| format!("there is no undecided incident {id}: pgaa-agent conflict show"))
 }
 
-/// Fails unless this node is ready, and publishes its incidents, which the decision must follow.
+/// Fails unless this node is ready. Publishes the node's incidents, because they must reach the others before the decision.
 pub(super) async fn prepare_decision(node: &RowsContext) -> anyhow::Result<()> {
     ensure!(
         super::is_member(node),
@@ -176,7 +176,7 @@ fn describe_change(change: &WithdrawnChange) -> String {
 }
 
 /// What the withdrawal of a commit has not taken back.
-fn describe_remains(incident: &Incident) -> Vec<String> {
+fn describe_surviving_changes(incident: &Incident) -> Vec<String> {
     let mut lines = Vec::new();
     if !incident.large_objects.is_empty() {
         lines
@@ -239,7 +239,7 @@ async fn show_incident(node: &RowsContext, incident: &Incident) -> anyhow::Resul
         );
         lines.extend(incident.changes.iter().map(describe_change));
     }
-    lines.extend(describe_remains(incident));
+    lines.extend(describe_surviving_changes(incident));
     lines.push(format!(
         "\nTo leave the rows as they are: pgaa-agent conflict accept {id}"
     ));

@@ -44,7 +44,7 @@ pub async fn run(node: Arc<RowsContext>) {
     let search_orphans = async {
         let (mut runner, mut search) = (
             SEARCH_ORPHANS.runner(&node),
-            orphans::ValueSearch::default(),
+            orphans::NonKeyOrphanSearch::default(),
         );
         loop {
             runner.await_due().await;

@@ -74,16 +74,17 @@ async fn record_orphans(node: &RowsContext, orphans: &Orphans) -> anyhow::Result
     Ok(())
 }
 
-/// Searches for orphans of foreign keys that refer to other columns than a key. The row check knows only keys, so it misses those.
+/// Searches for orphans of foreign keys that reference columns other than the parent's key. The row check knows only keys, so it misses
+/// them.
 #[derive(Default)]
-pub(super) struct ValueSearch {
+pub(super) struct NonKeyOrphanSearch {
     last_return: Option<i64>,
     /// For each referring table, the count of removals at its last search.
     removals: BTreeMap<String, i64>,
 }
 
-impl ValueSearch {
-    /// The locks prevent orphans otherwise, so it reads the tables only after an absence.
+impl NonKeyOrphanSearch {
+    /// Reads the tables only after a peer's absence has ended, because row locks prevent orphans at all other times.
     pub(super) async fn run_after_absence(
         &mut self,
         node: &Arc<RowsContext>,
@@ -98,7 +99,7 @@ impl ValueSearch {
             let (participants, _) = Participants::gather(node);
             let found = orphans::in_table(&participants, &[participants.me()], &table, false).await;
             found.map_err(|failure| anyhow!("{table}: {failure}"))?;
-            // A peer that is still absent may have more rows that refer to these.
+            // A peer that is still absent may have more rows that reference the removed values, so the search must then be repeated.
             if participants.silent().is_empty() {
                 self.removals.insert(table, removals);
             }

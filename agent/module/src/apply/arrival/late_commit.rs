@@ -1,6 +1,6 @@
 //! Saves the changes of a late commit instead of applying them: see `docs/design/late-commits.md`.
 //!
-//! A term follows all commits that it keeps, in causal order. So a commit is late if a later term of its home is known when it arrives.
+//! Causal order delivers a term after all commits that it keeps. So a commit is late if it arrives after a later term of its home.
 
 use crate::apply::order;
 use crate::apply::transaction::{self, Change};
@@ -30,7 +30,7 @@ pub fn is_late() -> bool {
 
 fn is_superseded(Admission { home, term, .. }: Admission) -> bool {
     // The next term begins after this transaction.
-    home::lock_history(home, pg_sys::ShareLock);
+    home::lock_latest_term(home, pg_sys::ShareLock);
     let now = schema_version::invalidation_count();
     let known = SUPERSEDED.with_borrow(|terms| terms.get(&term).copied());
     known.filter(|it| it.0 == now).map_or_else(
@@ -49,7 +49,7 @@ pub fn save_change(version: &CStr, change: Change) {
     save_rows(&change.table, version, [change.old, change.new]);
 }
 
-/// The same for a logical message.
+/// Saves a logical message of a transaction that [`is_late`].
 pub fn save_message(prefix: &CStr, content: &[u8]) {
     let fields = vec![
         (c"prefix".into(), Some(prefix.into())),

@@ -19,7 +19,7 @@ pub type Feedback = [u8; 34];
 struct Stream {
     origin: u16,
     file: PathBuf,
-    /// `None` until a provider has said where a stream starts, which takes the module.
+    /// `None` until a provider has said where a stream starts, which only a provider with the module does.
     bound: Option<Bound>,
     /// pglogical's last one, as it wrote it.
     feedback: Option<Feedback>,

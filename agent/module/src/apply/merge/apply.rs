@@ -120,7 +120,8 @@ impl<'a> Merger<'a> {
         Ok(())
     }
 
-    /// Other nodes have other versions of the row between two concurrent changes, which matters to a consumer that changes its node.
+    /// Notes the row for the feeds. Between two concurrent changes each node has a different version, which matters if
+    /// a consumer fails over.
     fn note_if_concurrent(&self, is_insert: bool) {
         let verdict = || verdict::decide_for_current(Action::Update, commits::row_age(self.local));
         if conflicts::has_feeds() && (is_insert || verdict().concurrent == Some(true)) {

@@ -82,7 +82,7 @@ fn on_locks_released(is_commit: bool) {
         progress::end_commit(origin, if is_commit { end } else { 0 });
     }
     if let Some(provider) = receive::current_provider() {
-        // pglogical's own transactions must not store it for another origin.
+        // Reset the position, so that pglogical's own transactions don't store it for another origin.
         pg::set_origin_commit_position(0);
         if let Some(mark) =
             transaction::try_with(|current| current.mark.take()).filter(|_| is_commit)

@@ -54,7 +54,7 @@ fn seen_until(origin: u16) -> Option<pg_sys::TimestampTz> {
     })
 }
 
-/// How far that author had applied the origin.
+/// How far the current transaction's author had applied this origin.
 pub fn seen_position(origin: u16) -> Option<u64> {
     let origin = origins::by_number(origin)?;
     with_mark(|mark| {

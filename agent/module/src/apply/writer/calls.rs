@@ -92,7 +92,7 @@ pub unsafe extern "C-unwind" fn move_row(call: Call) -> pg_sys::Datum {
 /// # Safety
 ///
 /// The arguments must be an OID and a `text[]`.
-unsafe fn find_argument(
+unsafe fn lock_and_print_row(
     call: Call,
     find: impl for<'a> FnOnce(&Table<'a>, &Values<'_>) -> Option<Row<'a>>,
 ) -> Option<RowText> {
@@ -113,7 +113,7 @@ unsafe fn find_argument(
 pub unsafe extern "C-unwind" fn lock_row(call: Call) -> pg_sys::Datum {
     // SAFETY: the declaration has these arguments.
     let found = unsafe {
-        find_argument(call, |table, wanted| match Access::by_key(table, wanted) {
+        lock_and_print_row(call, |table, wanted| match Access::by_key(table, wanted) {
             Some(key) => find_and_lock(table, || key.clone().find(table, |_| true)),
             None => History::default().find(table, wanted, |_| true),
         })
@@ -130,7 +130,7 @@ pub unsafe extern "C-unwind" fn lock_row(call: Call) -> pg_sys::Datum {
 pub unsafe extern "C-unwind" fn has_row(call: Call) -> pg_sys::Datum {
     // SAFETY: the declaration has these arguments.
     unsafe {
-        find_argument(call, |table, wanted| {
+        lock_and_print_row(call, |table, wanted| {
             History::default().find(table, wanted, |_| true)
         })
     }

@@ -7,7 +7,7 @@ use crate::pg::Row;
 use crate::rows::{Table, commits, encode_row};
 use pgrx::pg_sys::{INT8OID, OIDOID, TEXTARRAYOID};
 
-/// Is the table in no replication set here? Then no other node has seen this node's rows, however far it has applied its WAL.
+/// Is the table in no replication set here? Then no peer has seen this node's rows, however much of this node's WAL it has applied.
 pub fn has_unsent_rows(table: &Table) -> bool {
     call_typed(c"set_of", [table.oid().into()]).is_none()
 }

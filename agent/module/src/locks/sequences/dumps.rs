@@ -1,4 +1,4 @@
-//! Gives `pg_dump` the highest value of a sequence on any node. This node's own may lie below keys that the dump has.
+//! Gives `pg_dump` the highest value of a sequence on any node. This node's own value may be lower than keys in the dump.
 
 use super::numbering::Numbering;
 use crate::mesh::own_function::call_typed;

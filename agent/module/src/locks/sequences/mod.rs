@@ -1,11 +1,11 @@
 //! Makes `nextval()` return only values of this node's blocks: see `docs/design/sequences.md`.
 //!
-//! PostgreSQL's own counter draws each value. If that is another node's, the session moves the counter to the next one of its own.
+//! PostgreSQL's own counter draws each value. If the value is another node's, the session moves the counter to this node's next value.
 
 mod dumps;
 pub mod numbering;
 
-use super::shared::{Moves, own_slot, shared, wake_worker};
+use super::shared::{MoveCounts, own_slot, shared, wake_worker};
 use super::worker;
 use crate::pg::sequence::{self, Counter};
 use crate::pg::{self, Call, OpenRelation, identities};
@@ -21,7 +21,7 @@ use std::sync::atomic::Ordering::SeqCst;
 const CHECK_MS: u64 = 100;
 
 thread_local! {
-    /// The values that this session may return, each with the count of its sequence's changes at which that holds.
+    /// The values that this session may return, by sequence. An entry is valid while `SequenceState::changes` equals its count.
     static KNOWN: RefCell<BTreeMap<SequenceId, (Block, u64)>> = const { RefCell::new(BTreeMap::new()) };
 }
 
@@ -41,16 +41,16 @@ pub unsafe extern "C-unwind" fn nextval(call: Call) -> Datum {
         let moves = moves_of(sequence).ended.load(SeqCst);
         // SAFETY: this frame owns nothing, so an error may jump over it.
         let value = unsafe { sequence::nextval_internal(sequence, !identities::is_own_call(call)) };
-        if keep_or_move(sequence, value, moves) {
+        if accept_or_move_counter(sequence, value, moves) {
             return value.into();
         }
     }
 }
 
-/// May the session return this value? If not, it must draw another. So many `moves` had ended before it was drawn, and any other
-/// may have put the counter before it again.
+/// May the session return this value? If not, it must draw another. `moves` is the number of counter moves that had ended before the value
+/// was drawn. Any further move may have set the counter back, so that the value could be drawn twice.
 #[pg_guard]
-extern "C-unwind" fn keep_or_move(sequence: Oid, value: i64, moves: u64) -> bool {
+extern "C-unwind" fn accept_or_move_counter(sequence: Oid, value: i64, moves: u64) -> bool {
     let Some(numbering) = Numbering::of(sequence) else {
         return true;
     };
@@ -70,7 +70,7 @@ extern "C-unwind" fn keep_or_move(sequence: Oid, value: i64, moves: u64) -> bool
     }
     let before = counter.next();
     let values = values_from(&numbering, &counter, numbering.round_up(before));
-    let _moving = Moving::begin(sequence);
+    let _moving = CounterMove::begin(sequence);
     let next = counter.next();
     let target = numbering.next_in(&values, next);
     if let Some(index) = target.or((next == before).then_some(values.first)) {
@@ -85,34 +85,34 @@ pub extern "C-unwind" fn advance_counter(call: Call) -> Datum {
     pg::require_superuser();
     let sequence = Oid::from(call.value(0).value() as u32);
     let counter = Counter::lock(sequence);
-    let _moving = Moving::begin(sequence);
+    let _moving = CounterMove::begin(sequence);
     counter.advance_beyond(call.value(1).value() as i64);
     Datum::null()
 }
 
-/// Does no other node take this value for its own? It may say no for an old block.
+/// Does this value belong to this node alone? It may return false for a value of an old block.
 pub fn is_own(numbering: &Numbering, value: i64) -> bool {
     let is_known = known_values(numbering).is_some_and(|it| numbering.contains(&it, value));
     !numbering.is_cycle()
         && (is_known || numbering.is_earlier_own(value) || numbering.is_recent_own(value))
 }
 
-fn moves_of(sequence: Oid) -> &'static Moves {
+fn moves_of(sequence: Oid) -> &'static MoveCounts {
     shared().counter_moves.at(sequence.to_u32().into())
 }
 
 /// While it exists, sessions discard the values that they draw.
-struct Moving(&'static Moves);
+struct CounterMove(&'static MoveCounts);
 
-impl Moving {
-    fn begin(sequence: Oid) -> Moving {
+impl CounterMove {
+    fn begin(sequence: Oid) -> CounterMove {
         let moves = moves_of(sequence);
         moves.begun.fetch_add(1, SeqCst);
-        Moving(moves)
+        CounterMove(moves)
     }
 }
 
-impl Drop for Moving {
+impl Drop for CounterMove {
     fn drop(&mut self) {
         self.0.ended.fetch_add(1, SeqCst);
     }
@@ -128,7 +128,7 @@ fn known_values(numbering: &Numbering) -> Option<Block> {
     (changes == changes_of(numbering)).then_some(values)
 }
 
-/// This node's values from that one on.
+/// This node's values from `value` on. Asks the lock worker unless they are cached.
 fn values_from(numbering: &Numbering, counter: &Counter, value: i128) -> Block {
     let known = known_values(numbering).filter(|it| numbering.next_in(it, value).is_some());
     known.unwrap_or_else(|| {

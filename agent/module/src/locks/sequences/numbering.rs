@@ -9,7 +9,7 @@ use pgrx::pg_guard;
 use pgrx::pg_sys::{self, Datum, Oid};
 use std::cell::RefCell;
 
-/// A block has at most this many values, and at most this part of all.
+/// A block has at most `SIZE_MAX` values, and its sequence has room for at least `PARTS_MIN` blocks.
 const SIZE_MAX: i128 = 1 << 16;
 const PARTS_MIN: i128 = 1 << 10;
 
@@ -58,7 +58,7 @@ impl Numbering {
         crate::locks::may_be_mesh_database().then(|| get_or_load(&NUMBERINGS, sequence, load))?
     }
 
-    /// The indexes around a value. They differ if `setval()` has left it between two steps.
+    /// The nearest indexes at or before, and at or after, a value. They differ if `setval()` has left the value between two steps.
     fn indexes_around(&self, value: i128) -> [Index; 2] {
         let distance = (value - i128::from(self.origin)) * i128::from(self.step.signum());
         let step = i128::from(self.step).abs();
@@ -71,13 +71,13 @@ impl Numbering {
         i128::from(self.origin) + i128::from(self.indexes_around(value)[1]) * i128::from(self.step)
     }
 
-    /// It may lie beyond the limits.
+    /// The value with this index. It may lie beyond the sequence's limits.
     pub fn value_at(&self, index: Index) -> i128 {
         let index = index.checked_rem(self.period).unwrap_or(index);
         i128::from(self.origin) + i128::from(index) * i128::from(self.step)
     }
 
-    /// A cycle's index, in the round that begins with the block.
+    /// For a cycling sequence, maps an index into the round that begins with the block.
     fn unroll(&self, index: Index, block: &Block) -> Index {
         let ahead = index
             .saturating_sub(block.first)
@@ -85,7 +85,7 @@ impl Numbering {
         ahead.map_or(index, |it| block.first + it)
     }
 
-    /// An application may use the values between two steps, as Hibernate does. So both must be in the block.
+    /// An application may use the values between two steps, as Hibernate does. So the steps on both sides must be in the block.
     pub fn contains(&self, block: &Block, value: i64) -> bool {
         self.indexes_around(value.into()).into_iter().all(|index| {
             let index = self.unroll(index, block);
@@ -101,12 +101,12 @@ impl Numbering {
             .filter(|_| index >= block.first)
     }
 
-    /// Has this node had the value to itself before the sequence was shared?
+    /// Did the value belong to this node alone before the sequence was shared?
     pub fn is_earlier_own(&self, value: i64) -> bool {
         self.owns_earlier && self.indexes_around(value.into())[1] < 0
     }
 
-    /// A later round gives its values to other nodes.
+    /// Does the sequence cycle? A later round may then give the same values to other nodes.
     pub fn is_cycle(&self) -> bool {
         self.period > 0
     }

@@ -13,7 +13,7 @@ use pgrx::pg_sys::{self, ItemPointerData, Oid};
 
 /// The sessions that are about to take the lock in a conflicting mode, or hold it although it can't be looked up.
 ///
-/// Call it before [`in_server`]: a session stays here until that finds its lock.
+/// Call it before [`in_server`]: a session stays in its slot's filter until [`in_server`] can find its lock.
 pub fn in_slots(row: &Rows, mode: Mode) -> Vec<i32> {
     let (hash, table) = (
         names::hash_of(row),
@@ -103,7 +103,7 @@ fn conflicting_xids(relation: &Relation, row: &Rows, mode: Mode) -> Vec<u32> {
         .into_iter()
         .filter_map(|place| Version::read(relation, place))
     {
-        // A peer can have a version whose commit still waits for its copies here.
+        // The inserter counts as a holder: a peer can already have a version whose commit still waits for synchronous copies here.
         let row = version.row();
         xids.extend(
             (!row.is_frozen() && (mode > Mode::KeyShare || !row.is_updated()))
@@ -121,7 +121,7 @@ fn conflicting_xids(relation: &Relation, row: &Rows, mode: Mode) -> Vec<u32> {
     xids
 }
 
-/// The lock may have been released meanwhile. The next check finds that.
+/// The processes that hold or await `ACCESS EXCLUSIVE`. If it has just been released, returns 0 as a placeholder until the next check.
 fn exclusive_lockers(relation: Oid) -> Vec<i32> {
     let is_exclusive = |it: &RelationLock| {
         it.object == relation && it.strongest().max(it.awaited) == pg_sys::AccessExclusiveLock

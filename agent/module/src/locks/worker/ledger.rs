@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering::SeqCst;
 /// A session's slot, and the number of its request.
 pub type Asker = (usize, u64);
 
-/// It lasts for one transaction.
+/// The [`Ledger`] of one transaction.
 struct Accounts<'a> {
     table: KeyedTable,
     holding: Holding,
@@ -38,7 +38,7 @@ pub fn advance(
         accounts.store();
         Some((served, accounts.outbox))
     })?;
-    // A session's own commit flushes the block that it has used.
+    // Only messages to peers need a flush. A local session that uses a block flushes it with its own commit.
     if !outbox.is_empty() {
         wal::flush(wal::last_commit_end());
     }

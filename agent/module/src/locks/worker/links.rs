@@ -1,12 +1,13 @@
-//! The connections between lock workers. Each carries messages with their lengths, and never blocks.
+//! The connections between lock workers. They carry length-prefixed messages, and never block.
 //!
 //! Both workers of a pair dial while they have no connection, so that a server that returns is heard at once. If both succeed,
 //! the connection of the lower node stays.
 
+use super::channel::{Channel, Event, Frame};
 use crate::pg::libpq::Connection;
 use crate::pg::processes;
 use crate::pg::sockets::{self, Interest, READABLE, WRITABLE};
-use pgaa_locks::{Message, Millis, Node};
+use pgaa_locks::{Message, Millis, Node, SILENCE_MAX_MS};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::ffi::{CStr, CString};
@@ -14,26 +15,22 @@ use std::io::{ErrorKind, Read, Write};
 use std::os::fd::{AsRawFd, RawFd};
 use std::os::unix::net::{UnixListener, UnixStream};
 
+/// The dialer's kernel ends a connection whose packets stay unacknowledged for this many milliseconds. After a partition, TCP's backoff
+/// would take longer than a new connection, which also replaces the peer's end.
+const USER_TIMEOUT: &CStr = c"2500";
+
 /// A `SELECT` would describe its result before the `COPY` begins.
 const COMMAND: &CStr = c"DO $$BEGIN PERFORM pgaa.serve_locks(); END$$";
 
-/// The time for the peer's kernel to accept a connection.
-const ACCEPT_MAX_MS: Millis = 5_000;
-
-/// The time for a connection to bring its first message. On an overloaded server each new attempt would add a login.
+/// The timeout for a connection's first message, also after a reset. It is long, because each retry adds a login to an overloaded server.
 const GREETING_MAX_MS: Millis = 20_000;
 
-/// The pause after a failed attempt, and after an error of the server, which it logs. A peer of the previous release raises one.
+/// The delays before a retry: after a failed attempt, and after an error that the peer's server raises and logs. A peer that runs the
+/// previous release raises such an error.
 const RETRY_MS: Millis = 500;
 const RETRY_AFTER_ERROR_MS: Millis = 60_000;
 
 const CHUNK_BYTES: usize = 64 << 10;
-
-pub enum Event {
-    Connected,
-    Message(Message),
-    Disconnected,
-}
 
 enum Transport {
     /// libpq waits for this event.
@@ -49,6 +46,7 @@ struct Link {
     input: Vec<u8>,
     output: Vec<u8>,
     opened_at: Millis,
+    channel: Channel,
 }
 
 #[derive(Default)]
@@ -58,6 +56,8 @@ struct Peer {
     /// A connection that this node has dialed, until the peer answers.
     attempt: Option<Link>,
     dial_at: Millis,
+    /// When it last sent anything, even on a connection that was refused.
+    heard_at: Millis,
 }
 
 pub struct Links {
@@ -76,6 +76,7 @@ impl Link {
             input: Vec::new(),
             output: Vec::new(),
             opened_at,
+            channel: Channel::default(),
         }
     }
 
@@ -151,7 +152,7 @@ impl Link {
         self.output.drain(..sent);
     }
 
-    /// Continues to dial. The error is the pause before the next attempt.
+    /// Advances the connection attempt. On failure it returns the delay before the next attempt.
     fn advance(mut self, now: Millis) -> Result<Link, Millis> {
         let pause = |it: &Connection| {
             if it.has_raised() {
@@ -162,9 +163,6 @@ impl Link {
         };
         self.transport = match self.transport {
             _ if now > self.opened_at + GREETING_MAX_MS => return Err(0),
-            Transport::Dialing(_, WRITABLE) if now > self.opened_at + ACCEPT_MAX_MS => {
-                return Err(0);
-            }
             Transport::Dialing(connection, event) => {
                 match connection.poll(event).map_err(|_| RETRY_MS)? {
                     Some(next) => Transport::Dialing(connection, next),
@@ -196,7 +194,7 @@ impl Links {
         }
     }
 
-    /// This node doesn't talk to a peer without a connection string.
+    /// A peer whose connection string is `None` is neither dialed nor accepted.
     pub fn set_peers(&mut self, peers: BTreeMap<Node, Option<CString>>) {
         self.peers.retain(|node, _| peers.contains_key(node));
         for (node, dsn) in peers {
@@ -204,16 +202,36 @@ impl Links {
         }
     }
 
+    pub fn is_reachable(&self, peer: Node, now: Millis) -> bool {
+        self.peers
+            .get(&peer)
+            .is_some_and(|it| now <= it.heard_at + SILENCE_MAX_MS)
+    }
+
+    /// libpq waits for a writable socket until the peer's kernel has accepted the connection.
+    pub fn is_logging_in(&self, peer: Node) -> bool {
+        let attempt = self.peers.get(&peer).and_then(|it| it.attempt.as_ref());
+        attempt.is_some_and(|it| !matches!(it.transport, Transport::Dialing(_, WRITABLE)))
+    }
+
     pub fn send(&mut self, to: Node, message: &Message) {
-        if let Some(link) = self.peers.get_mut(&to).and_then(|it| it.current.as_mut()) {
-            link.push(message);
+        if let Some(link) = self.current(to)
+            && link.channel.closed_at().is_none()
+        {
+            link.push(&Frame::Message(message));
         }
     }
 
-    pub fn disconnect(&mut self, peer: Node) {
-        if let Some(peer) = self.peers.get_mut(&peer) {
-            peer.current = None;
+    /// Resets the connection, but keeps its socket open: see [`Channel`].
+    pub fn disconnect(&mut self, peer: Node, now: Millis) {
+        if let Some(link) = self.current(peer) {
+            let reset: Frame<Message> = link.channel.reset(now);
+            link.push(&reset);
         }
+    }
+
+    fn current(&mut self, peer: Node) -> Option<&mut Link> {
+        self.peers.get_mut(&peer)?.current.as_mut()
     }
 
     pub fn flush(&mut self) {
@@ -244,29 +262,30 @@ impl Links {
     }
 
     /// Makes connections, and reads all that has arrived.
-    pub fn poll(&mut self, now: Millis) -> Vec<(Node, Event)> {
+    pub fn poll(&mut self, now: Millis) -> Vec<(Node, Event<Message>)> {
         let mut new = self.accept(now);
         new.extend(self.dial(now));
         let mut events = Vec::new();
         for (node, peer) in &mut self.peers {
             let mut add = |event| events.push((*node, event));
-            peer.receive(&mut add);
+            peer.receive(now, &mut add);
             let is_preferred =
                 |link: &Link| matches!(link.transport, Transport::Accepted(_)) == (*node < self.me);
             for (_, link) in new.extract_if(.., |(from, _)| from == node) {
+                peer.heard_at = now;
                 if peer.dsn.is_some()
                     && (is_preferred(&link) || !peer.current.as_ref().is_some_and(is_preferred))
                 {
                     (peer.current, peer.dial_at) = (Some(link), now + RETRY_MS);
                     add(Event::Connected);
-                    peer.receive(&mut add);
+                    peer.receive(now, &mut add);
                 }
             }
         }
         events
     }
 
-    /// Returns the connections that have named their node. They begin with both nodes' numbers.
+    /// Returns the accepted connections that have identified their node. Their first message has the numbers of both nodes.
     fn accept(&mut self, now: Millis) -> Vec<(Node, Link)> {
         while let Ok((stream, _)) = self.listener.accept() {
             if is_from_session(stream.as_raw_fd()) && stream.set_nonblocking(true).is_ok() {
@@ -305,7 +324,11 @@ impl Links {
                 (Some(Err(pause)), _) => peer.dial_at = now + pause,
                 (None, Some(dsn)) if peer.current.is_none() && now >= peer.dial_at => {
                     let connection = Connection::open(
-                        &[(c"dbname", dsn), (c"application_name", c"pgaa locks")],
+                        &[
+                            (c"dbname", dsn),
+                            (c"application_name", c"pgaa locks"),
+                            (c"tcp_user_timeout", USER_TIMEOUT),
+                        ],
                         false,
                     );
                     peer.attempt
@@ -321,18 +344,23 @@ impl Links {
 }
 
 impl Peer {
-    fn receive(&mut self, add: &mut impl FnMut(Event)) {
+    fn receive(&mut self, now: Millis, add: &mut impl FnMut(Event<Message>)) {
         let Some(link) = &mut self.current else {
             return;
         };
         let mut is_open = link.read().is_ok() && self.dsn.is_some();
         for bytes in link.take_messages(usize::MAX) {
-            match postcard::from_bytes(&bytes) {
-                Ok(message) => add(Event::Message(message)),
-                Err(_) => is_open = false,
-            }
+            self.heard_at = now;
+            let Ok(frame) = postcard::from_bytes(&bytes) else {
+                is_open = false;
+                break;
+            };
+            let (answer, event) = link.channel.receive(frame);
+            answer.inspect(|it| link.push(it));
+            event.into_iter().for_each(&mut *add);
         }
-        if !is_open {
+        let closed_at = link.channel.closed_at();
+        if !is_open || closed_at.is_some_and(|it| now > it + GREETING_MAX_MS) {
             self.current = None;
             add(Event::Disconnected);
         }

@@ -1,29 +1,29 @@
 //! This node and its peers, as the streams name them.
 //!
 //! A grant is useless without the commits of the row's earlier holders. So this node doesn't talk to a peer whose stream is broken,
-//! and the two become absent. A stream that only lags is not broken.
+//! and the two become absent. A stream is broken if it has a fault, and has stood still for [`STALL_MAX_MS`] while its peer was reachable.
+//! pglogical restarts a failed worker after five seconds. A stream that only lags is not broken, nor a disabled one that a relay keeps advancing.
 
 use crate::mesh::own_function::{call_with, find_own_function};
 use crate::mesh::progress;
 use crate::mesh::streams::{self, Stream};
 use crate::pg;
-use pgaa_locks::{Millis, Node, Position};
+use pgaa_locks::{Millis, Node, Position, STALL_MAX_MS};
 use std::collections::BTreeMap;
 use std::ffi::CString;
 
 const REFRESH_MS: Millis = 250;
 
-/// A stream is broken if it has a fault, and has stood still for this long. pglogical restarts a failed worker after five seconds.
-const STALL_MAX_MS: Millis = 10_000;
-
-/// A worker that fails at once doesn't get this old.
+/// An apply worker younger than this counts as failing, because one in a crash loop never reaches this age.
 const WORKER_AGE_MS: Millis = 2_000;
 
 pub struct Peer {
     pub origin: u16,
     /// `None` while its stream is broken.
     pub dsn: Option<CString>,
-    /// Its visible position and its apply worker, each with the time since which it has stayed.
+    /// The end of its last commit in the spool; 0 while its stream is broken.
+    pub received: Position,
+    /// Its visible position and its apply worker's process ID, each with the time of its last change.
     position: (Position, Millis),
     worker: (i32, Millis),
 }
@@ -32,11 +32,13 @@ pub struct Members {
     /// 0 if this server is no node of a mesh, or a copy of one.
     pub me: Node,
     pub peers: BTreeMap<Node, Peer>,
+    /// A failing stream with unapplied commits can block all others, because they may depend on those commits.
+    pub is_apply_failing: bool,
     refreshed_at: Millis,
 }
 
-/// Keeps the time unless the value has changed.
-fn follow<T: PartialEq>(known: &mut (T, Millis), value: T, now: Millis) {
+/// Stores the value and the current time, if the value has changed.
+fn track_change<T: PartialEq>(known: &mut (T, Millis), value: T, now: Millis) {
     if known.0 != value {
         *known = (value, now);
     }
@@ -64,9 +66,10 @@ impl Members {
         let mut members = Members {
             me: pg::in_committed_transaction(read_own_node),
             peers: BTreeMap::new(),
+            is_apply_failing: false,
             refreshed_at: 0,
         };
-        members.refresh(now);
+        members.refresh(now, |_| false);
         members
     }
 
@@ -74,8 +77,8 @@ impl Members {
         self.peers.keys().copied().collect()
     }
 
-    /// Returns false if that was not due.
-    pub fn refresh(&mut self, now: Millis) -> bool {
+    /// Rereads the streams. Returns false if no refresh was due.
+    pub fn refresh(&mut self, now: Millis, is_reachable: impl Fn(Node) -> bool) -> bool {
         if now < self.refreshed_at + REFRESH_MS {
             return false;
         }
@@ -95,36 +98,40 @@ impl Members {
             let new = Peer {
                 origin: 0,
                 dsn: None,
+                received: 0,
                 position: (0, now),
                 worker: (0, now),
             };
             let peer = self.peers.entry(stream.source.node).or_insert(new);
             peer.origin = stream.id.origin;
-            follow(
+            // A server that returns must not be refused before its stream has had time to resume. It would write without catching up.
+            if !is_reachable(stream.source.node) {
+                peer.position.1 = now;
+            }
+            track_change(
                 &mut peer.position,
                 progress::visible_position(peer.origin),
                 now,
             );
-            follow(&mut peer.worker, stream.worker, now);
+            track_change(&mut peer.worker, stream.worker, now);
         }
-        // Any other stream may depend on the commits that such a one holds.
         let is_failing = |it: &Stream| {
             self.peers
                 .get(&it.source.node)
                 .is_none_or(|it| it.worker.0 == 0 || now < it.worker.1 + WORKER_AGE_MS)
         };
-        let is_blocked = streams
+        self.is_apply_failing = streams
             .iter()
             .any(|it| is_failing(it) && it.stored.end > progress::visible_position(it.id.origin));
         let faults: Vec<bool> = streams
             .iter()
-            .map(|it| is_blocked || is_failing(it) || !is_receiving(it))
+            .map(|it| self.is_apply_failing || is_failing(it) || !is_receiving(it))
             .collect();
         for (stream, has_fault) in streams.iter().zip(faults) {
             if let Some(peer) = self.peers.get_mut(&stream.source.node) {
-                let is_broken = !stream.source.is_enabled
-                    || stream.source.is_waived
-                    || has_fault && now > peer.position.1 + STALL_MAX_MS;
+                let is_broken =
+                    stream.source.is_waived || has_fault && now > peer.position.1 + STALL_MAX_MS;
+                peer.received = if is_broken { 0 } else { stream.stored.commit };
                 peer.dsn = CString::new(stream.source.dsn.get())
                     .ok()
                     .filter(|_| !is_broken);

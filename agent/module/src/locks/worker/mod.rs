@@ -1,5 +1,6 @@
 //! The lock worker: one process that runs the protocol for all sessions. Whoever needs it starts it.
 
+mod channel;
 mod holders;
 mod ledger;
 mod links;
@@ -12,7 +13,7 @@ use super::shared::{is_worker_ready, shared, slots};
 use super::{now_ms, report};
 use crate::pg::sockets::Waiter;
 use crate::pg::{self, background_worker, processes, wal};
-use links::Event;
+use channel::Event;
 use members::Members;
 use pgaa_locks::{Blocks, Locks, Message, Millis, PeerState, Request, Server, Session};
 use pgrx::{PgSqlErrorCode, ereport, pg_guard, pg_sys};
@@ -29,10 +30,10 @@ pub const ENTRY_POINT: &str = "pgaa_locks_main";
 /// The interval between two attempts to start it.
 const START_MS: Millis = 200;
 
-/// Nothing announces that a stream waits for a table lock, so the worker checks this often while it holds one.
+/// No event signals that a stream waits for a table lock, so the worker polls at this interval while it holds one.
 const PASS_MS: Millis = 2;
 
-/// Parallel queries free their processes within this time, or else the server has too few.
+/// The timeout for starting the worker. Parallel queries free their worker slots within this time, or else the server has too few.
 const START_MAX_MS: Millis = 30_000;
 
 /// Starts a worker in the current database, unless one runs or is starting.
@@ -46,7 +47,7 @@ pub fn start_unless_running() {
     }
 }
 
-/// Afterwards shared memory has this node's number.
+/// Waits until the lock worker is ready. Shared memory then has this node's number.
 pub fn await_start() {
     let mut deadline = None;
     while !is_worker_ready() {
@@ -115,7 +116,7 @@ struct Worker {
 
 impl Worker {
     fn start() -> io::Result<Worker> {
-        // Nobody else can guess the name, and take it first.
+        // The name is random, so that no other process can bind it first.
         let (shared, socket) = (shared(), RandomState::new().hash_one(()));
         let listener = UnixListener::bind_addr(&socket_address(socket)?)?;
         listener.set_nonblocking(true)?;
@@ -149,7 +150,7 @@ impl Worker {
         Ok(worker)
     }
 
-    /// Returns when this node has become another one, as after a resynchronisation.
+    /// Returns when this node's number changes, as after a resynchronisation, or when this turns out not to be the mesh's database.
     fn run(mut self) {
         let mut waiter = Waiter::default();
         while super::may_be_mesh_database() && self.members.me == self.locks.node() {
@@ -167,7 +168,8 @@ impl Worker {
     fn run_once(&mut self) -> Millis {
         let now = now_ms();
         self.locks.set_time(now);
-        if self.members.refresh(now) {
+        let links = &self.locks.server.links;
+        if self.members.refresh(now, |it| links.is_reachable(it, now)) {
             self.locks
                 .set_peers(&self.members.nodes(), shared().has_writers.load(SeqCst));
             self.locks.server.follow_members(&self.members);
@@ -196,7 +198,7 @@ impl Worker {
         self.note_absence();
         report::answer(&mut self.locks, &self.traffic);
         let table_locks = &self.locks.server.table_locks;
-        table_locks.pass_replication();
+        table_locks.let_replication_pass();
         if table_locks.is_empty() && is_served {
             pause
         } else {
@@ -204,7 +206,7 @@ impl Worker {
         }
     }
 
-    /// Returns false if that must be retried.
+    /// Advances the protocol of sequence blocks. Returns false if it must be retried, because lanes are changing hands.
     fn serve_sequences(&mut self, now: Millis) -> bool {
         let peers = self.locks.answering_peers();
         if !self.blocks.has_work(&peers) {
@@ -266,9 +268,9 @@ impl Worker {
             .peer_states()
             .any(|(_, state)| state != PeerState::Present)
         {
-            shared().apart_until.store(i64::MAX, SeqCst);
-        } else if shared().apart_until.load(SeqCst) == i64::MAX {
-            shared().apart_until.store(pg::now(), SeqCst);
+            shared().absence_ended_at.store(i64::MAX, SeqCst);
+        } else if shared().absence_ended_at.load(SeqCst) == i64::MAX {
+            shared().absence_ended_at.store(pg::now(), SeqCst);
         }
     }
 }

@@ -4,7 +4,7 @@ use super::holders;
 use super::links::Links;
 use super::members::Members;
 use super::table_locks::TableLocks;
-use crate::locks::names::{self, Kind, Space};
+use crate::locks::names::{self, Kind, LockSpace};
 use crate::locks::now_ms;
 use crate::locks::shared::{self, shared, slots};
 use crate::mesh::progress;
@@ -25,7 +25,7 @@ const PREPARED: Session = -1;
 /// Stands for all transactions of a session that holds advisory locks.
 const ADVISORY_SERIAL: u64 = u64::MAX;
 
-/// A disk that completes no write for this long hangs. The worker then hangs too, so that its peers find this node absent.
+/// A disk that completes no write for this long is hanging. The worker then blocks on a flush, so that its peers find this node absent.
 const FLUSH_MAX_MS: Millis = 5_000;
 
 pub struct LocalServer {
@@ -36,7 +36,9 @@ pub struct LocalServer {
     pub answered: Vec<(Session, bool)>,
     pub table_locks: TableLocks,
     origins: BTreeMap<Node, u16>,
-    /// Behind all commits before the worker's start.
+    received: BTreeMap<Node, Position>,
+    is_apply_failing: bool,
+    /// A position at or after all commits that preceded the worker's start.
     started_at: Position,
     /// A recent end of the WAL, and when it was read.
     unflushed: (Position, Millis),
@@ -50,6 +52,8 @@ impl LocalServer {
             answered: Vec::new(),
             table_locks: TableLocks::default(),
             origins: BTreeMap::new(),
+            received: BTreeMap::new(),
+            is_apply_failing: false,
             started_at: wal::end(),
             unflushed: (0, 0),
         }
@@ -61,6 +65,12 @@ impl LocalServer {
             .iter()
             .map(|(node, it)| (*node, it.origin))
             .collect();
+        self.received = members
+            .peers
+            .iter()
+            .map(|(node, it)| (*node, it.received))
+            .collect();
+        self.is_apply_failing = members.is_apply_failing;
         self.links.set_peers(
             members
                 .peers
@@ -84,7 +94,7 @@ impl LocalServer {
     }
 }
 
-fn spaces_in(tables: BTreeSet<u32>, kinds: &[Kind]) -> Vec<Space> {
+fn spaces_in(tables: BTreeSet<u32>, kinds: &[Kind]) -> Vec<LockSpace> {
     if tables.is_empty() {
         return Vec::new();
     }
@@ -125,7 +135,7 @@ fn open_transactions(wanted: impl Fn(&shared::Slot) -> bool) -> impl Iterator<It
     })
 }
 
-/// In this order: a session notes a lock that outlasts its transaction before that ends.
+/// Reads `tables` first: a session sets `advisory_pid` before its transaction ends and clears `tables`, so one of the two shows it.
 fn advisory_users() -> impl Iterator<Item = Transaction> {
     let table = Kind::Advisory.in_table(Oid::INVALID).hash;
     slots().iter().enumerate().filter_map(move |(place, slot)| {
@@ -151,7 +161,7 @@ impl Server for LocalServer {
     }
 
     fn disconnect(&mut self, peer: Node) {
-        self.links.disconnect(peer);
+        self.links.disconnect(peer, now_ms());
     }
 
     fn reply(&mut self, session: Session, number: u64, reply: Reply) {
@@ -171,6 +181,18 @@ impl Server for LocalServer {
             .map_or(0, |origin| progress::visible_position(*origin))
     }
 
+    fn received(&self, peer: Node) -> Position {
+        self.received.get(&peer).copied().unwrap_or(0)
+    }
+
+    fn is_apply_failing(&self) -> bool {
+        self.is_apply_failing
+    }
+
+    fn is_logging_in(&self, peer: Node) -> bool {
+        self.links.is_logging_in(peer)
+    }
+
     fn wal_end(&mut self) -> Position {
         let (end, now) = (wal::end(), now_ms());
         if now > self.unflushed.1 + FLUSH_MAX_MS {
@@ -181,7 +203,7 @@ impl Server for LocalServer {
         end
     }
 
-    /// In this order: a commit stores its position before it clears its flag.
+    /// Reads `is_committing` before the positions, because a commit stores its position before it clears that flag.
     fn last_commit(&mut self, table: &Table) -> Position {
         let is_unstored = |(index, slot): (usize, &shared::Slot)| {
             slot.is_committing.load(SeqCst) && processes::xid_at(index) == 0
@@ -189,12 +211,12 @@ impl Server for LocalServer {
         if pg::may_have_prepared() || slots().iter().enumerate().any(is_unstored) {
             return wal::flush(wal::end());
         }
-        // What these protect lies in any table: the rows that refer to a key, or whatever an application has in mind.
+        // The first three kinds protect data in any table: the rows that refer to a key, or whatever an application has in mind.
         let last = match Kind::of(table) {
             Kind::Reference | Kind::Table | Kind::Advisory => &shared().last_commit,
-            Kind::Row | Kind::Value | Kind::Serializable => {
-                shared().last_commits.at(Space::new(table.clone()).commits)
-            }
+            Kind::Row | Kind::Value | Kind::Serializable => shared()
+                .last_commits
+                .at(LockSpace::new(table.clone()).commit_hash),
         };
         wal::flush(last.load(SeqCst).max(self.started_at))
     }
@@ -242,9 +264,9 @@ impl Server for LocalServer {
         }
     }
 
-    /// In this order: one may be prepared meanwhile.
+    /// Checks for prepared transactions last, because an open one may be prepared between the two checks.
     fn users(&mut self, table: &Table) -> Vec<Transaction> {
-        let hash = Space::new(table.clone()).hash;
+        let hash = LockSpace::new(table.clone()).hash;
         let mut users: Vec<_> = match Kind::of(table) {
             Kind::Advisory => advisory_users().collect(),
             _ => open_transactions(|slot| slot.tables.contains(hash)).collect(),
@@ -271,7 +293,7 @@ impl Server for LocalServer {
             .collect()
     }
 
-    /// In this order: it may have been prepared meanwhile.
+    /// Checks for prepared transactions last, because this one may have been prepared meanwhile.
     fn is_running(&self, transaction: Transaction) -> bool {
         let is_open = match transaction.serial {
             ADVISORY_SERIAL => advisory_users().any(|it| it == transaction),

@@ -1,21 +1,21 @@
-//! Holds other nodes' table locks in this server. Sessions queue behind them as usual, before they parse their statements, and so find
-//! the new definition when they continue. Replication passes.
+//! Holds other nodes' table locks in this server. Sessions queue behind them as usual, before they parse their statements, and so find the
+//! new definition when they continue. Apply workers and WAL senders are let through.
 
 use super::server::is_stream;
 use crate::locks::names;
-use crate::pg::lock_queue::{self, Queued};
+use crate::pg::lock_queue::{self, QueuedProcess};
 use crate::pg::{self, lock_table, processes};
 use pgaa_locks::{Mode, Rows};
 use pgrx::pg_sys::Oid;
 
-struct Block {
+struct PeerTableLock {
     table: Rows,
     mode: u8,
-    /// The table and its heirs, when the block began.
+    /// The table with its partitions and other descendants, as of when the lock was taken.
     relations: Vec<Oid>,
 }
 
-impl Block {
+impl PeerTableLock {
     fn conflicts_with(&self, relation: Oid, mode: u32) -> bool {
         Mode::Table(self.mode).conflicts_with(Mode::Table(mode as u8))
             && self
@@ -24,25 +24,25 @@ impl Block {
                 .is_ok()
     }
 
-    fn queued(&self) -> impl Iterator<Item = Queued> {
+    fn queued(&self) -> impl Iterator<Item = QueuedProcess> {
         lock_queue::all_queued().filter(|it| self.conflicts_with(it.relation, it.mode))
     }
 }
 
-/// A stream waits for a table in the middle of a transaction, and a WAL sender may read its definition.
-fn replicates(process: &Queued) -> bool {
+/// These must not be blocked: a stream needs the table in the middle of a transaction, and a WAL sender may read its definition.
+fn is_replication(process: &QueuedProcess) -> bool {
     process.is_wal_sender || is_stream(process.leader)
 }
 
 #[derive(Default)]
-pub struct TableLocks(Vec<Block>);
+pub struct TableLocks(Vec<PeerTableLock>);
 
 impl TableLocks {
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Two nodes can hold a table in the same mode. Their blocks are alike.
+    /// Two nodes can hold a table in the same mode. Their entries are interchangeable.
     fn place_of(&self, table: &Rows, mode: Mode) -> Option<usize> {
         self.0
             .iter()
@@ -50,15 +50,15 @@ impl TableLocks {
     }
 
     pub fn block(&mut self, table: &Rows, mode: u8) {
-        let heirs = || {
+        let descendants = || {
             Some(names::find_table(&table.table))
                 .filter(|it| *it != Oid::INVALID)
-                .map(pg::with_heirs)
+                .map(pg::with_descendants)
         };
-        let mut relations = pg::in_committed_transaction(heirs).unwrap_or_default();
+        let mut relations = pg::in_committed_transaction(descendants).unwrap_or_default();
         relations.sort_unstable_by_key(|it| it.to_u32());
         lock_queue::force(&relations, mode.into());
-        self.0.push(Block {
+        self.0.push(PeerTableLock {
             table: table.clone(),
             mode,
             relations,
@@ -74,9 +74,10 @@ impl TableLocks {
         }
     }
 
-    /// The processes that had their locks before the block. They get further ones on these tables, or they could not finish.
+    /// The processes that held conflicting locks before this one was taken. They are granted further locks on these
+    /// tables, so that they can finish.
     ///
-    /// Autovacuum yields to the replay of a statement, as it does on one server.
+    /// Autovacuum is left out, because the replay of the statement cancels it, as on one server.
     pub fn holders(&self, table: &Rows, mode: Mode) -> Vec<i32> {
         let Some(block) = self.place_of(table, mode).map(|place| &self.0[place]) else {
             return Vec::new();
@@ -104,7 +105,7 @@ impl TableLocks {
             .into_iter()
             .flat_map(|place| self.0[place].queued());
         queued
-            .filter(|it| !replicates(it))
+            .filter(|it| !is_replication(it))
             .map(|it| it.leader)
             .collect()
     }
@@ -112,16 +113,16 @@ impl TableLocks {
     pub fn fail(&self, pid: i32) {
         self.0
             .iter()
-            .flat_map(Block::queued)
+            .flat_map(PeerTableLock::queued)
             .filter(|it| it.leader == pid)
             .for_each(|it| it.fail());
     }
 
-    pub fn pass_replication(&self) {
+    pub fn let_replication_pass(&self) {
         self.0
             .iter()
-            .flat_map(Block::queued)
-            .filter(replicates)
+            .flat_map(PeerTableLock::queued)
+            .filter(is_replication)
             .for_each(|it| it.pass());
     }
 }

@@ -38,7 +38,7 @@ impl<T: Copy + Default, const N: usize> Inline<T, N> {
         inline
     }
 
-    /// Empties it if there are too many.
+    /// Replaces the contents. More than `N` values leave it empty.
     pub fn set(&mut self, values: &[T]) {
         self.0 = if values.len() <= N { values.len() } else { 0 };
         self.1[..self.0].copy_from_slice(&values[..self.0]);

@@ -4,10 +4,10 @@ use super::Rules;
 use super::state::{State, Version};
 use crate::mesh::own_table::KeyedTable;
 use crate::mesh::rule::Age;
+use crate::mesh::stable_hash::stable_hash;
 use crate::pg::{self, Row};
 use crate::rows::{Table, commits};
 use pgrx::{IntoDatum, pg_sys};
-use std::hash::{DefaultHasher, Hash, Hasher};
 
 /// The place of one row's state.
 pub struct Entry {
@@ -92,10 +92,7 @@ fn version_of(row: Row) -> Version {
 
 /// Hashes the bytes of a stored row's key, because its text depends on the session.
 fn hash_key(table: &Table, rules: &Rules, row: Row) -> i64 {
-    let mut hasher = DefaultHasher::new();
-    u32::from(table.oid()).hash(&mut hasher);
-    for column in table.columns().filter(|column| rules.is_key(column)) {
-        column.image(row.datum(column.number)).hash(&mut hasher);
-    }
-    hasher.finish().cast_signed()
+    let key = table.columns().filter(|column| rules.is_key(column));
+    let images = key.map(|column| column.image(row.datum(column.number)));
+    stable_hash(table.oid().to_u32(), images).cast_signed()
 }

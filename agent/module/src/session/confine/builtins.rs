@@ -22,7 +22,7 @@ pub unsafe extern "C-unwind" fn current_setting(call: Call) -> Datum {
     // SAFETY: passes the call on. This frame owns nothing, so an error may jump over it.
     let show = || unsafe { show(call) };
     // SAFETY: the call is one of that function.
-    if is_in_definition(call) && unsafe { is_hidden(call) } {
+    if is_in_definition(call) && unsafe { is_superuser_only(call) } {
         owner_identity().run(show)
     } else {
         show()
@@ -41,8 +41,8 @@ pub unsafe extern "C-unwind" fn nextval(call: Call) -> Datum {
     }
 }
 
-/// Does replication evaluate a definition? PostgreSQL stores those without their place in a statement's text, which the calls in our own
-/// queries have. Only the `ALTER` statements of a join evaluate one from its text.
+/// Is replication evaluating a stored expression, such as a default? Its calls have no source location, unlike those in our own queries.
+/// Only the `ALTER` statements of a join evaluate such an expression directly from its text.
 fn is_in_definition(call: Call) -> bool {
     let scope = Identity::current().scope();
     if ![Scope::Mesh, Scope::Own].contains(&scope) {
@@ -70,7 +70,7 @@ fn is_in_definition(call: Call) -> bool {
 ///
 /// The first argument must be a text.
 #[pg_guard]
-unsafe extern "C-unwind" fn is_hidden(call: Call) -> bool {
+unsafe extern "C-unwind" fn is_superuser_only(call: Call) -> bool {
     // SAFETY: the caller's promise. An unknown parameter has no flags.
     let flags = unsafe { pg_sys::GetConfigOptionFlags(pg::c_string(call.value(0)).as_ptr(), true) };
     flags.cast_unsigned() & pg_sys::GUC_SUPERUSER_ONLY != 0

@@ -17,7 +17,7 @@ pub fn for_call(function_owner: Oid, fired_for: Option<Oid>) -> Option<Oid> {
     Some(allowed.unwrap_or(session))
 }
 
-/// Has the member the role's rights, or can it take them? Since PostgreSQL 16 a membership may give neither.
+/// Does the member have the role's rights, or can it acquire them? Since PostgreSQL 16 a membership may allow neither.
 fn includes(member: Oid, role: Oid) -> bool {
     // SAFETY: catalog lookups.
     unsafe {

@@ -12,7 +12,7 @@ const REPLY_BYTES: usize = 34;
 #[derive(Default)]
 pub struct Consumer {
     shift: u64,
-    /// The LSN that it has confirmed in this connection.
+    /// The LSN that the consumer has confirmed on this connection.
     pub flushed: u64,
     /// Has it sent `CopyDone`? That message is left to PostgreSQL's own loop.
     pub has_ended: bool,
@@ -35,7 +35,7 @@ impl Consumer {
         (client::socket(), READABLE | writes)
     }
 
-    /// Takes a message whose header has an LSN, or 0.
+    /// Queues an `XLogData` message. The LSN in its header is shifted, unless it is 0.
     pub fn send_data(&mut self, message: &mut [u8]) {
         let position = Some(number_at(message, 1)).filter(|lsn| *lsn != 0);
         let position = position.map_or(0, |lsn| lsn + self.shift);
@@ -49,7 +49,7 @@ impl Consumer {
         self.queued_bytes += message.len();
     }
 
-    /// Tells it that it has all before this LSN, unless it knows.
+    /// Sends a keepalive to say that everything before this LSN has been sent, unless the consumer already knows that.
     pub fn announce(&mut self, reached: u64) {
         if reached > self.announced && self.replied_at_us.is_some() {
             self.send_keepalive(reached, false);
@@ -62,7 +62,7 @@ impl Consumer {
         self.queue(&[b"k", fields.as_flattened(), &[requests_reply.into()]].concat());
     }
 
-    /// Reads its replies, and sends what is queued. Ends the process if it has gone or stays silent.
+    /// Reads the consumer's replies, and sends what is queued. Ends the process if the consumer has disconnected or timed out.
     pub fn exchange(&mut self, reached: u64, now_us: u64) {
         while !self.has_ended
             && let Some(kind) = walsender::peek_message()

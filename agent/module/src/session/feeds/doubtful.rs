@@ -1,7 +1,7 @@
 //! The keys of one table that a consumer may have wrong, until their rows are sent again.
 
 use crate::mesh::resent_row::{self, Kind, ResentRow};
-use crate::pg::decoder::{Changes, Treatment};
+use crate::pg::decoder::{InjectedChanges, Treatment};
 use crate::pg::{Relation, Row};
 use std::collections::BTreeSet;
 
@@ -11,11 +11,11 @@ pub type KeyText = Vec<Vec<u8>>;
 #[derive(Default)]
 pub struct DoubtfulKeys {
     pub columns: Vec<i16>,
-    /// Of the keys that the consumer may have or lack. A false match only costs a delete before an insert.
+    /// The hashes of the keys that the consumer may or may not have. A collision only costs a delete before an insert.
     pub hashes: BTreeSet<u64>,
     /// The rows that the consumer must delete before it gets any other change of the table.
     pub outdated: Vec<ResentRow>,
-    /// The rows that it has deleted.
+    /// The rows that the consumer was told to delete. Their changes are withheld until they are sent again.
     withheld: BTreeSet<KeyText>,
 }
 
@@ -25,8 +25,9 @@ fn key_text<'a>(columns: &[i16], source: impl Fn(i16) -> Row<'a>) -> KeyText {
 }
 
 impl DoubtfulKeys {
-    /// A backlog may begin before the key has got its present columns. The deletes then wait for those.
-    pub fn take_deletes(&mut self, table: &Relation) -> Vec<Changes> {
+    /// Returns the deletes of the outdated rows. A backlog may begin before the key had its present columns; the
+    /// deletes then wait until it has.
+    pub fn take_deletes(&mut self, table: &Relation) -> Vec<InjectedChanges> {
         let fits = |it: &ResentRow| it.types == resent_row::types_of(table, &it.columns);
         if !self.outdated.first().is_some_and(fits) {
             return Vec::new();
@@ -35,10 +36,10 @@ impl DoubtfulKeys {
         Vec::from_iter(outdated.map(|it| self.note_message(it)))
     }
 
-    /// Returns what the consumer gets. The message's tuples must fit the table, as those of all [`Changes`].
-    pub fn note_message(&mut self, message: ResentRow) -> Changes {
+    /// Returns what the consumer gets. The message's tuples must fit the table, as those of all [`InjectedChanges`].
+    pub fn note_message(&mut self, message: ResentRow) -> InjectedChanges {
         self.columns = message.columns;
-        let mut changes = Changes {
+        let mut changes = InjectedChanges {
             table: message.table.into(),
             kinds: message.kind.changes(),
             tuple: message.key,
@@ -57,7 +58,7 @@ impl DoubtfulKeys {
         changes
     }
 
-    /// Takes an insert or an update. If that gives a doubtful row another key, it also returns that key, which must be sent again too.
+    /// Decides how an insert or an update is sent. If it gives a doubtful row a new key, also returns that key, which must be resent too.
     pub fn treat(
         &mut self,
         old: Option<Row>,

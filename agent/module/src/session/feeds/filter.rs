@@ -4,7 +4,7 @@ use super::doubtful::{DoubtfulKeys, KeyText};
 use super::opening::Opening;
 use crate::mesh::record::CommitRecord;
 use crate::mesh::resent_row;
-use crate::pg::decoder::{Changes, Treatment};
+use crate::pg::decoder::{InjectedChanges, Treatment};
 use crate::pg::{OpenRelation, Relation, Row};
 use std::collections::BTreeMap;
 use std::ffi::CStr;
@@ -19,7 +19,7 @@ pub struct Filter {
     /// For the commit time of each undo, the number of its late commits that this stream has not hidden.
     unhidden: BTreeMap<i64, usize>,
     /// Is the current transaction a late commit that was undone, or the undo of only such commits?
-    is_void: bool,
+    is_cancelled_out: bool,
     /// Does it repair rows that the consumer may have got from another node?
     is_repair: bool,
 }
@@ -44,14 +44,14 @@ impl Filter {
             opening,
             doubtful,
             unhidden,
-            is_void: false,
+            is_cancelled_out: false,
             is_repair: false,
         }
     }
 
     /// Call it for each record. Returns whether it is the commit of a transaction that the consumer has.
     pub fn skips(&mut self, commit: Option<CommitRecord>) -> bool {
-        (self.is_void, self.is_repair) = (false, false);
+        (self.is_cancelled_out, self.is_repair) = (false, false);
         let Some(commit) = commit else {
             return false;
         };
@@ -67,17 +67,17 @@ impl Filter {
         if let Some(count) = undo.and_then(|undo| self.unhidden.get_mut(&undo)) {
             *count -= 1;
         }
-        self.is_void = undo.is_some() || self.unhidden.get(&at) == Some(&0);
+        self.is_cancelled_out = undo.is_some() || self.unhidden.get(&at) == Some(&0);
         self.is_repair = self.opening.term > 0 && commit.origin_end == REPAIR_LSN;
         false
     }
 
-    /// No later change could correct a row without a key.
+    /// Hides keyless tables in an undone late commit and in its undo, because no later change could correct a row without a key.
     pub fn hides_table(&self, table: &Relation) -> bool {
-        self.is_void && !table.has_identity_key()
+        self.is_cancelled_out && !table.has_identity_key()
     }
 
-    pub fn deletes_before(&mut self, table: &Relation) -> Vec<Changes> {
+    pub fn deletes_before(&mut self, table: &Relation) -> Vec<InjectedChanges> {
         let keys = self.doubtful.get_mut(&table.oid().to_u32());
         keys.map_or_else(Vec::new, |it| it.take_deletes(table))
     }
@@ -100,9 +100,13 @@ impl Filter {
         }
     }
 
-    pub fn replace_message(&mut self, prefix: &CStr, content: &[u8]) -> Option<Vec<Changes>> {
+    pub fn replace_message(
+        &mut self,
+        prefix: &CStr,
+        content: &[u8],
+    ) -> Option<Vec<InjectedChanges>> {
         if prefix != resent_row::PREFIX {
-            return self.is_void.then(Vec::new);
+            return self.is_cancelled_out.then(Vec::new);
         }
         let changes = resent_row::decode(content).and_then(|message| {
             (message.stream == self.opening.stream).then_some(())?;

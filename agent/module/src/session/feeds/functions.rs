@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::ffi::CStr;
 use std::path::PathBuf;
 
-/// One call reads so much of the WAL.
+/// One call of [`scan_commits`] reads at most this much WAL.
 const SCAN_BYTES_MAX: u64 = 32 << 20;
 
 fn label_path(slot: &CStr) -> PathBuf {
@@ -45,7 +45,7 @@ pub extern "C-unwind" fn last_commit_end(_call: Call) -> pg_sys::Datum {
     wal::last_commit_end().into()
 }
 
-/// `pgaa.scan_commits(after, upto)`. The second must be the end of a flushed record.
+/// `pgaa.scan_commits(after, upto)`. `upto` must be the end of a flushed record.
 #[pg_guard]
 pub extern "C-unwind" fn scan_commits(call: Call) -> pg_sys::Datum {
     pg::require_superuser();

@@ -1,7 +1,7 @@
 //! Lets a consumer's slot continue on any node: see `docs/design/feeds.md`.
 //!
-//! The consumer's positions are no LSNs of this node, and PostgreSQL has no hook for its replies. So the sender's first record enters
-//! a loop of ours, which returns when the consumer ends the stream.
+//! The consumer's positions aren't LSNs of this node, and PostgreSQL has no hook for its replies. So at the first record the WAL sender
+//! enters our own loop, which returns when the consumer ends the stream.
 
 mod consumer;
 mod doubtful;
@@ -24,7 +24,7 @@ use std::cell::RefCell;
 use std::ffi::CStr;
 use stream::Stream;
 
-/// A position has its term above so many bits of an LSN.
+/// A consumer's position has an LSN in this many low bits, and the term in the bits above.
 const LSN_BITS: u32 = 48;
 
 thread_local! {
@@ -40,7 +40,7 @@ pub fn install_in_sender() {
     });
 }
 
-/// pglogical sends only the replication sets that its subscriber asks for.
+/// pglogical's plug-in doesn't count as a consumer, because it sends only the replication sets that its subscriber asks for.
 pub fn is_consumer(plugin: &CStr) -> bool {
     plugin != c"pglogical_output" && !scope::is_mesh_process()
 }
@@ -49,8 +49,8 @@ fn with_stream<T>(work: impl FnOnce(&mut Stream, &mut Filter) -> T) -> Option<T>
     STREAM.with_borrow_mut(|it| it.as_mut().map(|(stream, filter)| work(stream, filter)))
 }
 
-/// Call it at a consumer's first record. `check_start` refuses a position of the first term. Returns whether it has decoded that
-/// record, and all later ones.
+/// Call it at a consumer's first record. `check_start` validates the start, unless that belongs to a term after the first. Returns true if
+/// our own loop has served the whole stream, including that record.
 pub fn serve(decoder: Decoder, check_start: impl FnOnce()) -> bool {
     let opened = walsender::is_stream_delayed().then(|| stream::open(decoder));
     let Some((mut stream, opening)) = opened.flatten() else {
@@ -103,7 +103,7 @@ fn treatment(old: Option<Row>, new: Row, is_insert: bool) -> Treatment {
 pub fn admit(decoder: Decoder, record: Record) -> bool {
     let (origin, commit, prefix) = (record.origin(), record.commit(), record.message_prefix());
     let is_feed = with_stream(|_, filter| decoder.set_skipped(filter.skips(commit)));
-    // Each node has other origins for the same transactions.
+    // Each node has different origins for the same transactions, so the consumer sees none of the mesh's.
     if origin != 0 && pg::is_sender() && !foreign_origin::may_be_foreign(origin, record.xid()) {
         decoder.hide_origin();
     }

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Opening {
     pub term: u64,
-    /// `None` for a slot that copies a table for a subscription. Its positions are only shifted.
+    /// `None` for a subscription's table synchronisation slot, whose positions are shifted but not recorded.
     pub feed: Option<i64>,
     /// Names the stream in the messages that resend rows.
     pub stream: u64,
@@ -20,7 +20,7 @@ pub struct Opening {
     pub undone: BTreeMap<i64, i64>,
     /// The rows of each table that the consumer may have before they are inserted here.
     pub doubtful: BTreeMap<u32, Keys>,
-    /// The messages that withhold the rows which may collide.
+    /// Encoded messages that delete and withhold the consumer's rows that could collide with the backlog.
     pub outdated: Vec<Vec<u8>>,
 }
 

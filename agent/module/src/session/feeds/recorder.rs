@@ -1,5 +1,5 @@
-//! A sender's own session on this server, which writes the feed's tables. The sender can't, because its caches hold the catalog as of
-//! the WAL that it decodes.
+//! A WAL sender's second session on this server, which writes the feed's tables. The sender can't do that itself, because its caches hold
+//! the catalog as of the WAL that it decodes.
 
 use crate::mesh::own_function::find_own_function;
 use crate::pg::libpq::{Answer, Connection};
@@ -70,7 +70,7 @@ impl Recorder {
         sent.unwrap_or_else(|error| report_lost(&error));
     }
 
-    /// Returns the query's value once other nodes have what it has written. A null value is empty, and needs no wait.
+    /// Returns the query's value once other nodes have received its writes. A null value is returned at once, as an empty string.
     pub fn poll(&mut self) -> Option<String> {
         let answer = self.connection.answer();
         let value = match answer.unwrap_or_else(|error| report_lost(&error))? {
@@ -94,7 +94,7 @@ fn report_lost(error: &str) -> ! {
     report_error("", [message, error, ""].map(str::to_owned))
 }
 
-/// Consumers give up after the first code, and retry after the second.
+/// Consumers give up after SQLSTATE 55000, so that is passed on. Any other error becomes 57P03, after which they retry.
 fn report_error(sqlstate: &str, [message, detail, hint]: [String; 3]) -> ! {
     let code = match sqlstate {
         "55000" => ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,

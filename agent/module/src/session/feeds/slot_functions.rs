@@ -6,8 +6,8 @@ use crate::pg::{self, Call, slots};
 use pgrx::pg_sys::Datum;
 use pgrx::{PgSqlErrorCode, pg_guard};
 
-/// Debezium gives up if `restart_lsn` lies beyond its position, which may be another node's LSN. So it sees the lowest LSN, and
-/// the sender checks the position instead.
+/// Debezium gives up if `restart_lsn` lies beyond its stored position, which may be another node's LSN. So Debezium is shown the lowest LSN,
+/// and the WAL sender checks the position instead.
 #[pg_guard]
 pub extern "C-unwind" fn list_slots(call: Call) -> Datum {
     let is_debezium = pg::read_setting(c"application_name").starts_with(b"Debezium");

@@ -13,7 +13,7 @@ use crate::sender::shutdown;
 /// The send buffer is flushed at this size.
 const QUEUED_BYTES_MAX: usize = 64 << 10;
 
-/// A busy sender reads replies after so many records, or calls of the plug-in.
+/// A busy sender reads replies after this many records or calls of the plug-in.
 const WORK_MAX: u32 = 2000;
 
 /// How long a sender sleeps. Since PostgreSQL 16, new WAL doesn't set its latch.
@@ -29,20 +29,20 @@ const CHECK_EVERY_US: u64 = 200_000;
 #[derive(Default)]
 pub struct Stream {
     consumer: Consumer,
-    /// With its feed and term; `None` if nothing is recorded.
+    /// The session that records the positions of the feed and term in `term`; `None` if nothing is recorded.
     recorder: Option<Recorder>,
     term: (i64, u64),
     waiter: Waiter,
     /// The end of the last record that is decoded, or the start.
     decoded: u64,
-    /// The end of the last record that has had output. The consumer has all once it confirms this.
+    /// The end of the last record that produced output. The consumer has everything once it confirms this position.
     sent: u64,
     /// Other nodes can continue from all positions up to this one.
     recorded: u64,
     /// The consumer's position in the last recording, and when that has started.
     confirmed: u64,
     recorded_at_us: u64,
-    /// If the WAL is longer than the last recording: the position at which the next one starts, so that it is ready in time.
+    /// If the last recording didn't reach the end of the WAL: the position at which to start the next one, so that it is ready in time.
     prefetch_at: Option<u64>,
     checked_at_us: u64,
     work: u32,
@@ -114,7 +114,7 @@ impl Stream {
     pub fn note_work(&mut self) {
         self.work += 1;
         if self.work >= WORK_MAX {
-            self.attend(0);
+            self.service_connections(0);
         }
     }
 
@@ -132,7 +132,7 @@ impl Stream {
         }
     }
 
-    /// Has the agent send a row again. Returns when other nodes know that, so that no position passes the change without it.
+    /// Asks the agent to resend a row. Waits until other nodes have that request, so that no position passes the change without it.
     pub fn queue_row(&mut self, table: u32, key: &[Vec<u8>]) {
         let is_idle = |it: &Stream| it.recorder.as_ref().is_none_or(Recorder::is_idle);
         let ((feed, term), is_ready) = (self.term, self.wait_until(0, is_idle));
@@ -146,7 +146,7 @@ impl Stream {
         }
     }
 
-    /// The consumer has been sent all before this position.
+    /// Everything before this position has been sent to the consumer.
     fn reached(&self) -> u64 {
         self.decoded.min(self.recorded)
     }
@@ -154,7 +154,7 @@ impl Stream {
     /// `needed` is a position that must be recorded meanwhile. Returns false if the consumer has ended the stream instead.
     fn wait_until(&mut self, needed: u64, is_done: impl Fn(&Stream) -> bool) -> bool {
         loop {
-            self.attend(needed);
+            self.service_connections(needed);
             if self.consumer.has_ended || is_done(self) {
                 return !self.consumer.has_ended;
             }
@@ -184,11 +184,11 @@ impl Stream {
         self.consumer.exchange(self.reached(), now);
     }
 
-    fn attend(&mut self, needed: u64) {
+    fn service_connections(&mut self, needed: u64) {
         self.work = 0;
         self.exchange();
         walsender::show_progress(self.reached(), false);
-        // After the end, output is discarded. The positions that follow must not count as sent.
+        // Once the consumer has ended the stream, output is discarded, so later positions must not be recorded as sent.
         let Some(recorder) = self.recorder.as_mut().filter(|_| !self.consumer.has_ended) else {
             return;
         };

@@ -156,7 +156,7 @@ pub extern "C-unwind" fn allow_jobs(call: Call) -> pg_sys::Datum {
 #[pg_guard]
 pub extern "C-unwind" fn lock_home(call: Call) -> pg_sys::Datum {
     require_agent();
-    super::lock_history(home_argument(call, 0), pg_sys::ExclusiveLock);
+    super::lock_latest_term(home_argument(call, 0), pg_sys::ExclusiveLock);
     pg_sys::Datum::null()
 }
 

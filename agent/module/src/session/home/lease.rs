@@ -128,7 +128,7 @@ impl Lease {
         self.count_grants();
     }
 
-    /// Replaces a voter's grant, unless it has made a later one. A node that is joining grants before it counts. Returns whether it counts.
+    /// Replaces a voter's grant, unless it has made a later one. Returns whether the grant counts, which that of a joining node doesn't yet.
     pub fn grant(&mut self, voter: u128, from: u64, length: u64) -> bool {
         if let Some(grant) = self.slot(voter).filter(|grant| from >= grant.from) {
             (grant.from, grant.until) = (from, from.saturating_add(length));

@@ -103,9 +103,9 @@ pub fn runs_jobs() -> bool {
     boot_time_ms() < shared.jobs_until || shared.writable_term(MESH).is_some()
 }
 
-/// Takes the lock that keeps a home's latest term from changing. Those who commit or apply its transactions share it. Each home has its own,
-/// so that a failover doesn't wait for another site's transaction.
-pub fn lock_history(home: u64, mode: u32) {
+/// Takes the lock that keeps a home's latest term from changing. Sessions that commit or apply the home's transactions take it in share
+/// mode. Each home has its own lock, so that a failover doesn't wait for another site's transaction.
+pub fn lock_latest_term(home: u64, mode: u32) {
     let class = pg::relation_oid(worker::own_schema(), c"term");
     // SAFETY: takes a lock, which the end of the transaction releases.
     unsafe { pg_sys::LockDatabaseObject(class, (home as u32).into(), 0, mode.cast_signed()) };

@@ -149,7 +149,7 @@ fn find_write_scope(users: Users) -> WriteScope {
     let pairs = of_sites.as_chunks().0.iter();
     let of_sites = pairs.map(|[site, role]| (site_number(site.as_bytes()), role));
     // A new session would need a scan of the catalog for each listed name.
-    let groups = pg::names_with_groups(&users);
+    let groups = pg::names_with_parent_roles(&users);
     let is_member = |name: &CStr| {
         groups.contains(name)
             && pg::find_role(name)

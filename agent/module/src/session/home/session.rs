@@ -227,8 +227,9 @@ fn on_transaction(event: XactEvent::Type) {
         (XactEvent::XACT_EVENT_PRE_COMMIT, Transaction::Admitted(term)) if pg::has_written() => {
             require_lease(term);
             if let Some(id) = logged_term().filter(|_| undo_log::is_needed()) {
-                // A later term closes this one before it takes the lock. So it finds each commit that passes the second check.
-                super::lock_history(term.home, pg_sys::ShareLock);
+                // A later term closes this one before it takes the lock. So the later term sees every commit that
+                // passes the second lease check.
+                super::lock_latest_term(term.home, pg_sys::ShareLock);
                 require_lease(term);
                 undo_log::write(term, id);
             }

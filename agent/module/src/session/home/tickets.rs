@@ -1,4 +1,4 @@
-//! Numbers the commits of homes, so that a term can name those that it keeps: see `docs/design/late-commits.md`. Pure.
+//! Numbers the commits of homes, so that a term can name those that it keeps: see `docs/design/late-commits.md`. It does no I/O.
 //!
 //! A transaction takes its ticket just before it commits. A commit that depends on another one thus has the higher ticket, but two
 //! concurrent ones may reach the WAL in either order.

@@ -5,6 +5,7 @@
 //! - An insert has the key and the counters.
 //! - An update has the old row, and the new values that differ.
 //! - A `TRUNCATE` has neither row, but a fourth element with all that it has removed.
+//! - A logical message has no table, and its prefix and content in place of the new row.
 //! - A last entry without a table names the large objects that the transaction has changed. No node undoes those.
 
 use super::tickets::{Ticket, Tickets};
@@ -27,11 +28,11 @@ use pgrx::{PGRXSharedMemory, PgLwLock, pg_guard, pg_shmem_init};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 
-/// A transaction that changes more logs nothing, so that a bulk job costs no more than elsewhere. A node that has to undo it is
-/// resynchronised.
+/// A transaction whose log exceeds this size logs nothing, so that a bulk job pays no extra cost. A node that would
+/// have to undo it is resynchronised instead.
 const BYTES_MAX: usize = 32 << 20;
 
-/// An incident lists so many large objects.
+/// An incident lists at most this many large objects.
 const LARGE_OBJECTS_MAX: usize = 100;
 
 // SAFETY: plain data without pointers.
@@ -185,10 +186,10 @@ pub extern "C-unwind" fn log_inserts(relation: &Relation, rows: &[Slot]) {
     }
 }
 
-/// Call it after the heap has replaced the version at `place`, or without a new row has deleted it.
+/// Call it after the heap has updated the version at `place`, or has deleted it if `new` is `None`.
 #[pg_guard]
 #[expect(improper_ctypes_definitions, reason = "only Rust calls it")]
-pub extern "C-unwind" fn log_removal(
+pub extern "C-unwind" fn log_update_or_delete(
     relation: &Relation,
     place: ItemPointerData,
     new: Option<Slot>,
@@ -220,7 +221,7 @@ pub extern "C-unwind" fn log_removal(
 /// Call it before the heap gives a table empty storage.
 #[pg_guard]
 pub extern "C-unwind" fn log_truncate(relation: &Relation) {
-    // Its creation has come here too, and is a schema change.
+    // `CREATE TABLE` also gives a table empty storage. That is a schema change, so it needs no entry.
     if relation.is_new() {
         return;
     }
@@ -235,7 +236,7 @@ pub extern "C-unwind" fn log_truncate(relation: &Relation) {
                 return Some(vec![json::null(), json::null(), json::array(rows)]);
             };
             let text = print_row(&table.values(row));
-            // The pages that were counted don't hold the large values.
+            // The table's size doesn't include the values in its TOAST table.
             bytes += if Row::has_external_values(row) {
                 text.len()
             } else {
@@ -276,7 +277,7 @@ pub(super) fn is_needed() -> bool {
     })
 }
 
-/// Writes that entry, and tells the WAL senders of it. They put the admission into the transaction's stream mark. `id` is that of the term.
+/// Writes the entry in `pgaa.undo_log`, and a message by which WAL senders put the admission into the stream mark. `id` is the term's ID.
 pub(super) fn write(term: Term, id: u64) {
     let Log {
         mut text,

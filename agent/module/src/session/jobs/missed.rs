@@ -1,11 +1,11 @@
 //! Lets pg_cron's launcher start the jobs that were due while no node was running any.
 //!
-//! About once a second the launcher subtracts the start of its last minute from the time. If a minute has passed, it converts the
-//! next minute to a date, and compares that with the schedules. It has no hook, so two of its imports are replaced: each round
-//! seems to begin a new minute, which is converted as one of the missed ones.
+//! About once a second the launcher subtracts the start of its last minute from the current time. If a minute has passed, it converts the
+//! next minute to a date, and compares that with the schedules. It has no hook, so the two functions that it imports for this are replaced:
+//! each round then seems to begin a new minute, which converts to one of the missed minutes.
 
 use crate::mesh::own_function::call_typed;
-use crate::pg::patch;
+use crate::pg::{self, patch};
 use pgrx::pg_sys::{TimestampTz, pg_time_t};
 use std::cell::Cell;
 use std::ffi::{c_int, c_long};
@@ -33,9 +33,23 @@ unsafe extern "C" {
     fn timestamptz_to_time_t(time: TimestampTz) -> pg_time_t;
 }
 
+fn first_missed_minute(is_catching_up: bool) -> Option<TimestampTz> {
+    let covered = call_typed(c"jobs_started_until", [is_catching_up.into()])?;
+    Some((covered.value() as i64 / MINUTE_US + 1) * MINUTE_US)
+}
+
+/// Call it in the launcher's later transactions. One of them may have loaded a new job, which was not due in the missed minutes.
+pub fn skip_minutes_before_new_jobs() {
+    if NEXT.get() <= LAST.get().unwrap_or_else(pg::now)
+        && let Some(first) = first_missed_minute(true)
+    {
+        NEXT.set(NEXT.get().max(first));
+    }
+}
+
 /// Call it in a transaction of the launcher, before its first round.
 pub fn schedule_missed_minutes() {
-    let Some(covered) = call_typed(c"jobs_started_until", []) else {
+    let Some(first) = first_missed_minute(false) else {
         return;
     };
     // SAFETY: each replacement has its function's signature. The first changes nothing without the second.
@@ -45,7 +59,7 @@ pub fn schedule_missed_minutes() {
             .and_then(|()| redirect(TimestampDifference as _, difference_hook as _))
     };
     match redirected {
-        Ok(()) => NEXT.set((covered.value() as i64 / MINUTE_US + 1) * MINUTE_US),
+        Ok(()) => NEXT.set(first),
         Err(error) => pgrx::warning!("this pg_cron can't start the jobs it has missed: {error}"),
     }
 }

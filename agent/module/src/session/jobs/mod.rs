@@ -14,8 +14,8 @@ use std::cell::Cell;
 /// How often a scheduler that waits checks whether its node is the home.
 const CHECK_MS: i64 = 500;
 
-/// pg_cron starts when its node has been the home for so long. A former home whose agent has died runs jobs for 4 s more,
-/// and its records of them have to arrive.
+/// pg_cron starts once its node has been the home for this long. A former home whose agent has died runs jobs for 4 s more, and its records
+/// of those jobs have to arrive first.
 const CRON_DELAY_MS: u64 = 5000;
 
 thread_local! {
@@ -36,7 +36,7 @@ fn on_transaction(event: XactEvent::Type) {
     }
     let is_cron = match worker::entry_point() {
         Some(b"PgCronLauncherMain") => true,
-        // Its launcher starts one for each round. So on a node that isn't the home, a round is always waiting.
+        // pg_partman's launcher starts one such worker per round. So on a node that isn't the home, a round is always waiting.
         Some(b"pg_partman_bgw_run_maint") => false,
         _ => return,
     };
@@ -49,6 +49,8 @@ fn on_transaction(event: XactEvent::Type) {
         unsafe { pg_sys::proc_exit(is_cron.into()) };
     } else if earlier == 1 && is_cron && follows_home() {
         missed::schedule_missed_minutes();
+    } else if is_cron {
+        missed::skip_minutes_before_new_jobs();
     }
 }
 

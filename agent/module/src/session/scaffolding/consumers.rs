@@ -20,7 +20,7 @@ pub fn check_slot(context: &LogicalDecodingContext) -> bool {
             pg_sys::am_walsender && pg_sys::IsTransactionBlock(),
         )
     };
-    // That begins an initial copy, and its transaction must take no snapshot yet.
+    // Such a slot begins an initial copy, and its transaction must not take a snapshot yet.
     if exports_snapshot {
         return false;
     }
@@ -38,8 +38,8 @@ pub fn check_slot(context: &LogicalDecodingContext) -> bool {
     is_mesh_database && !context.fast_forward && !pg::is_recovering()
 }
 
-/// A position beyond the end of the WAL is another server's. The WAL would reach it one day, so the slot's directory keeps that end for
-/// the next attempts. PostgreSQL removes the file with the slot.
+/// Refuses a position beyond the end of the WAL, which must be another server's. The WAL would eventually reach it, so a file in the slot's
+/// directory keeps the present end for the consumer's retries. PostgreSQL removes the file with the slot.
 pub fn check_position(decoder: Decoder) {
     let name = walsender::logical_slot().unwrap_or_default()[0].to_string_lossy();
     let file = PathBuf::from_iter(["pg_replslot", &name, "pgaa_limit"]);

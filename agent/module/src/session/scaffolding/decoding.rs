@@ -45,7 +45,7 @@ unsafe extern "C-unwind" fn decode_hook(
     unsafe {
         let record = Record::of(context);
         if feeds::is_consumer(pg::name_text(&(*(*context).slot).data.plugin))
-            && !precede_record(context, record)
+            && !before_consumer_record(context, record)
         {
             return;
         }
@@ -64,7 +64,7 @@ unsafe extern "C-unwind" fn decode_hook(
 ///
 /// The context must be decoding this record.
 #[pg_guard]
-unsafe extern "C-unwind" fn precede_record(
+unsafe extern "C-unwind" fn before_consumer_record(
     context: *mut LogicalDecodingContext,
     record: Record,
 ) -> bool {

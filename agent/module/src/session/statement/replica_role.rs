@@ -1,7 +1,7 @@
 //! A script sets `session_replication_role = replica` to skip its own triggers. That must not keep its schema changes on this node.
 //!
-//! Our SQL functions take that setting to mean that the mesh itself runs a statement. So those that an application's statement
-//! reaches run as in an ordinary session.
+//! Our SQL functions take that setting to mean that the mesh itself runs a statement. So when an application's statement calls one of them,
+//! it runs with the setting `origin`, as in an ordinary session.
 
 use crate::mesh::scope::{self, Identity, Scope};
 use crate::mesh::worker;
@@ -17,14 +17,16 @@ thread_local! {
 
 pub fn wrap_function(function: &mut pg_sys::FmgrInfo) {
     let role = pg::replication_role();
-    if role == pg_sys::SESSION_REPLICATION_ROLE_REPLICA.cast_signed() && is_entry(function.fn_oid) {
+    if role == pg_sys::SESSION_REPLICATION_ROLE_REPLICA.cast_signed()
+        && is_entry_point(function.fn_oid)
+    {
         CALLED.set(function.fn_addr.replace(call_as_origin));
     }
 }
 
 /// An application enters our code through functions that are `SECURITY DEFINER`. Only the volatile ones send anything.
 #[pg_guard]
-extern "C-unwind" fn is_entry(function: Oid) -> bool {
+extern "C-unwind" fn is_entry_point(function: Oid) -> bool {
     let is_own_entry = |row: Procedure| {
         row.prosecdef
             && row.provolatile as u8 == pg_sys::PROVOLATILE_VOLATILE

@@ -220,7 +220,7 @@ fn is_triggered() -> bool {
     })
 }
 
-/// Would the other nodes get the text of a statement that begins now? They run those within another statement themselves.
+/// Would the other nodes get the text of a statement that begins now? A nested statement isn't sent, because they run it themselves.
 fn sends_next_statement() -> bool {
     let is_outermost = FRAMES.with_borrow(|frames| {
         let mut outer = frames.iter().rev();

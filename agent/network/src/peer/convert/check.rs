@@ -324,7 +324,7 @@ fn encode_lease(from: pgaa_core::ids::NodeId, lease: CollisionLease) -> wire::Co
     }
 }
 
-/// The text of a race that is an expiry.
+/// An expired repair is sent as the outcome `RACED` with this text.
 const EXPIRED: &str = "expired";
 
 fn decode_repair_outcome(outcome: wire::RepairOutcome) -> Decoded<RepairOutcome> {

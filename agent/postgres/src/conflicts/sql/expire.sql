@@ -6,9 +6,9 @@ WITH horizon (before) AS (
     SELECT h.conflict_id FROM pgaa.conflict_history AS h, horizon AS z
      WHERE (h.local_conflict_time < z.before
             OR h.conflict_id <= (SELECT pg_catalog.max(m.conflict_id) FROM pgaa.conflict_history AS m) - $2::int8)
-       -- Only the history has what a late commit wrote.
+       -- Only the history has the versions that these incidents have lost.
        AND pg_catalog.format('%I.%I', coalesce(h.object_schema, ''), coalesce(h.object_name, '')) NOT IN (
-               SELECT i.relation FROM pgaa.open_incidents() AS i WHERE i.kind = 'late'
+               SELECT i.relation FROM pgaa.open_incidents() AS i WHERE i.kind IN ('conflict', 'late')
                 UNION
                SELECT u.object FROM pgaa.undecided AS u)
      ORDER BY h.conflict_id

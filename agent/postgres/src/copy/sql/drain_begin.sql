@@ -1,4 +1,4 @@
--- Makes the module refuse all commits but the mesh's. The lock waits for those that it has admitted. Idempotent.
+-- Makes the module refuse all commits but the mesh's. The lock waits for the commits that the module has already admitted. Idempotent.
 DO $drain$
 BEGIN
     LOCK pgaa.drain IN SHARE ROW EXCLUSIVE MODE;

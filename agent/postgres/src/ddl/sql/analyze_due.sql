@@ -1,5 +1,5 @@
 -- Some tables of pgaa.pending_analyze: their requests, and the statement that serves them, or NULL if the table is gone. The
--- order is random, so that locked tables don't starve the others. Without the module they would be neglected again.
+-- order is random, so that locked tables don't starve the others. Without the module there are none, because they would be neglected again.
 -- All wait while an index is queued, because ANALYZE gathers no statistics for an expression index that isn't built. Reads only.
 SELECT p.requests, CASE WHEN p.needs_vacuum THEN 'VACUUM (ANALYZE) ' ELSE 'ANALYZE ' END
                    || (pg_catalog.pg_identify_object('pg_catalog.pg_class'::regclass, p.relation, 0)).identity AS statement

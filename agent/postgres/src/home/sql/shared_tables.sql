@@ -1,9 +1,9 @@
 -- The tables that several sites write. $1, $2 and $3 list the sites, their homes' numbers and their roles. $5 has the `tables` of each
 -- server's lock report. Reads only.
 --
--- The locks show the writes that need no privilege on the table: through views, definer functions, triggers and cascades. They can't
--- tell whose row it was, so policies that name the role count as separating the sites, if each unique index has their column
--- or a generated one.
+-- The locks show the writes that need no privilege on the table: through views, definer functions, triggers and cascades. The locks don't
+-- show which site a row belongs to. So row security policies that name the role count as separating the sites, if each unique index
+-- includes a column of a policy or a generated one.
 WITH listed AS (
     SELECT l.site, l.home, r.oid, r.rolsuper OR r.rolbypassrls AS bypasses
       FROM ROWS FROM (pg_catalog.unnest($1::text[]), pg_catalog.unnest($2::text[]), pg_catalog.unnest($3::text[])) AS l(site, home, role)

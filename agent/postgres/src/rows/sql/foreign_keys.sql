@@ -122,7 +122,7 @@ SELECT k.conname::text, c.name, p.name,
       ) AS w
   LEFT JOIN primaries AS child ON child.indrelid = k.conrelid
  CROSS JOIN LATERAL (
-      -- For a format, which gets the condition on the rows.
+      -- A format string. The condition on the rows is filled in later.
       SELECT pg_catalog.concat(
                  pg_catalog.replace(pg_catalog.format('SELECT %s FROM %s AS c WHERE %s AND NOT EXISTS (SELECT FROM %s AS p WHERE %s)',
                      CASE WHEN child.indrelid IS NULL THEN pg_catalog.format('DISTINCT ARRAY[%s]', pairs.missing)

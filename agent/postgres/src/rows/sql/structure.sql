@@ -1,12 +1,11 @@
 -- What this database is made of: the pieces of its structure, each with two hashes of its
--- definition, in the order of kind and name.
+-- definition.
 --   $1 text[]: schemas that are left out, beside the server's, pglogical's and our own;
 --   $2 text[]: only what belongs to these tables, by their names with or without the schema; all
 --     where it is null;
 --   $3 text[], $4 text[]: kinds and names of the pieces that are asked for; all where null;
---   $5 text, $6 text: kind and name behind which the page begins; null for the beginning;
---   $7 int8: pieces of a page; $8 int4: so much of a definition, characters;
---   $9 text: the role that other nodes log in with, which is left out.
+--   $5 int4: so much of a definition, characters;
+--   $6 text: the role that other nodes log in with, which is left out.
 -- Columns: kind, name, the hashes, the definition's beginning (only where pieces are asked for),
 -- and what it is a part of ("kind name" each): without that it can't be there.
 -- Left out: members of extensions, temporary objects, what partitions have from their parents,
@@ -102,7 +101,7 @@ WITH spaces AS (
 ), roles AS (
     SELECT r.*, pg_catalog.quote_ident(r.rolname) AS name
       FROM pg_catalog.pg_authid AS r
-     WHERE $2::text[] IS NULL AND r.rolname !~ '^pg_' AND r.rolname <> $9
+     WHERE $2::text[] IS NULL AND r.rolname !~ '^pg_' AND r.rolname <> $6
 ), here AS (
     SELECT d.*, pg_catalog.quote_ident(d.datname) AS name
       FROM pg_catalog.pg_database AS d
@@ -450,13 +449,10 @@ SELECT s.kind, s.name,
        CASE WHEN $3::text[] IS NOT NULL THEN pg_catalog.left(coalesce((
                 SELECT pg_catalog.replace(s.definition, 'DEFAULT ' || y.typdefault,
                                           'DEFAULT ' || pg_catalog.pg_get_expr(y.typdefaultbin, 0))
-                  FROM types AS y WHERE s.kind = 'type' AND y.name = s.name), s.definition), $8::int4) END AS text,
+                  FROM types AS y WHERE s.kind = 'type' AND y.name = s.name), s.definition), $5::int4) END AS text,
        CASE WHEN $3::text[] IS NOT NULL
             THEN coalesce(pg_catalog.array_remove(s.within, NULL), '{}') END AS within
   FROM short AS s
  WHERE ($3::text[] IS NULL OR (s.kind, s.name) IN (
            SELECT a.kind, a.name FROM ROWS FROM (pg_catalog.unnest($3::text[]),
                                                  pg_catalog.unnest($4::text[])) AS a(kind, name)))
-   AND ($5::text IS NULL OR (s.kind, s.name) > ($5::text COLLATE "C", $6::text COLLATE "C"))
- ORDER BY 1, 2
- LIMIT $7::int8

@@ -25,4 +25,7 @@ CREATE TABLE pgaa.sequence_account (
 CREATE TABLE pgaa.sequence_lane (
     lane int4 PRIMARY KEY,
     node int8 NOT NULL
-)
+);
+
+-- Identifies the WAL senders that have this node's positions in all sequences.
+ALTER TABLE pgaa.local ADD informed_senders text NOT NULL DEFAULT ''

@@ -1,9 +1,9 @@
 -- Run on the source of a join, under its snapshot: as source_tables.sql, for the materialized views that hold rows. After a refresh
--- or a rewrite the snapshot may read newer rows, and then the stream repeats that refresh. PostgreSQL copies only into tables, so
--- the view is one until view_show.sql. Reads only.
+-- or a rewrite the snapshot may read newer rows, and then the stream repeats that refresh. PostgreSQL copies only into tables, so the
+-- joining node turns the view into a table until view_show.sql runs. Reads only.
 SELECT v.name, pg_catalog.pg_table_size(c.oid), CASE WHEN pg_catalog.pg_relation_filenode(c.oid) IS NULL THEN 'dropped' END,
        CASE WHEN pg_catalog.pg_relation_size(c.oid) = 0 AND pg_catalog.pg_relation_filenode(c.oid) <> c.relfilenode
-            -- It may be unscannable by now.
+            -- The view may have become unscannable since the snapshot.
             THEN 'COPY (SELECT WHERE false) TO STDOUT'
             ELSE pg_catalog.format('DO %L; COPY (TABLE %s) TO STDOUT (ENCODING %L)', pg_catalog.format(
                      'BEGIN PERFORM FROM %s LIMIT 0; IF %1$L::regclass <> %2$s::oid THEN RAISE object_not_in_prerequisite_state; END IF; '

@@ -132,7 +132,7 @@ impl List<'_> {
             self.note("durability", why, remedy);
             return;
         }
-        // The default copy yields to an operator who has turned the wait off.
+        // Only copies that the settings ask for require this. With the default copy, an operator may turn `synchronous_commit` off.
         if is_stated {
             self.add(
                 "synchronous_commit",

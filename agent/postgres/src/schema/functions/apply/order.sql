@@ -27,8 +27,8 @@ BEGIN
 END
 $function$;
 
--- Fails unless all changes are here that the author of this one had. Only WAL that was written without the receipts of
--- causal order can overtake them, and its worker retries.
+-- Fails unless this node has all schema changes that the author of this one had. A change can overtake them only if its WAL was written
+-- without the receipts of causal order. Its apply worker then retries.
 CREATE OR REPLACE FUNCTION pgaa.await_earlier(change pgaa.schema_change) RETURNS void
     LANGUAGE plpgsql SET plan_cache_mode = force_generic_plan SET enable_hashjoin = off SET enable_mergejoin = off AS $function$
 BEGIN

@@ -103,7 +103,7 @@ BEGIN
             END IF;
             INSERT INTO pgaa.schema_index (node, number, problem) VALUES (NEW.node, NEW.number, SQLERRM);
             EXIT;
-        -- Code of users refuses it here, such as a function in an index.
+        -- Users' code, such as a function in an index, has raised an error on this node.
         WHEN raise_exception OR assert_failure THEN
             INSERT INTO pgaa.schema_index (node, number, problem) VALUES (NEW.node, NEW.number, SQLERRM);
             EXIT;

@@ -57,7 +57,7 @@ BEGIN
     PERFORM pgaa.lock_changed_tables(facts -> 'path' ->> 0) WHERE NOT pgaa.statement_is_no_op();
     IF EXISTS (SELECT FROM pgaa.invalid_index) THEN
         PERFORM pgaa.publish_index_states(false) WHERE NOT facts ? 'concurrently';
-        -- A script may simply create a unique index again whose concurrent build has failed.
+        -- After a concurrent build of a unique index has failed, a script may retry it without dropping the invalid index.
         PERFORM pgaa.drop_invalid_index(n.index) FROM pgaa.noted_indexes() AS n
           WHERE tag = 'CREATE INDEX' AND n.is_unique AND facts -> 'defines' ? n.name::text AND n.relation = pgaa.target_of(facts)
             AND pgaa.is_owned_by_author(facts, n.relation);

@@ -14,7 +14,7 @@ BEGIN
 END
 $function$;
 
--- Does the mesh itself run the statement, for itself or for another node? If an application sets this parameter, the module hides
+-- Does the mesh itself run the statement, for itself or for another node? If an application sets session_replication_role, the module hides
 -- that from our functions (agent/module/src/session/statement/replica_role.rs).
 CREATE OR REPLACE FUNCTION pgaa.is_own_statement() RETURNS boolean LANGUAGE plpgsql STABLE AS $function$
 BEGIN

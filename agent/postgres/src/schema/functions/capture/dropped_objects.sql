@@ -29,7 +29,7 @@ BEGIN
 END
 $function$;
 
--- In the event sql_drop. Another node's statement runs at its author's time.
+-- Runs in the event sql_drop. A replicated statement has its author's timestamp, so all nodes compute the same texts.
 CREATE OR REPLACE FUNCTION pgaa.number_dropped_objects() RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
     PERFORM pgaa.number_objects(pg_catalog.array_agg(o.objid), pg_catalog.array_agg(pg_catalog.concat_ws(
@@ -40,7 +40,7 @@ BEGIN
 END
 $function$;
 
--- The module calls it before a role is dropped. Each node does that at its own time.
+-- The module calls it before a role is dropped. Each node drops the role at another time, so the text has no timestamp.
 CREATE OR REPLACE FUNCTION pgaa.number_dropped_role(role oid) RETURNS void
     LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN

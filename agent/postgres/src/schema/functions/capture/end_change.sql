@@ -61,7 +61,7 @@ BEGIN
             PERFORM pgaa.follow_change(tag, relations, found.created, author::int4);
             PERFORM pg_catalog.set_config('pgaa.author', author, true);
         END IF;
-        -- A member without the module neither marks late rows nor carries them over.
+        -- A member without the module neither marks late rows nor converts them, so the tables are compared.
         IF tag <> 'CREATE INDEX' AND pgaa.lacks_module() THEN
             PERFORM pgaa.compare_whole(pgaa.name_of(r.oid)) FROM pg_catalog.unnest(relations) AS r(oid);
         END IF;

@@ -59,8 +59,8 @@ BEGIN
 END
 $function$;
 
--- Ours fire whatever a script has set session_replication_role to. No migration can do this: the functions of the previous release,
--- which stay until the server restarts, would capture the mesh's own statements.
+-- Makes pgaa's event triggers fire regardless of session_replication_role, which a script may set. A migration can't do this: the functions
+-- of the previous release, which stay until the server restarts, would capture the mesh's own statements.
 DO $always$
 DECLARE
     name text;

@@ -20,7 +20,7 @@ CREATE OR REPLACE FUNCTION pgaa.follow_change(tag text, relations oid[], created
 DECLARE
     sequence record;
 BEGIN
-    -- An older table may still wait for the agent to send its rows, which it won't do once the table is in a set.
+    -- The agent may not have sent the rows of an existing table yet, and won't once the table is in a replication set. So compare it.
     PERFORM pgaa.compare_whole(pgaa.name_of(a.attrelid)) FROM pg_catalog.pg_attribute AS a JOIN pg_catalog.pg_class AS c ON c.oid = a.attrelid
       WHERE a.attrelid = ANY (relations) AND a.attnum = -1 AND pg_catalog.age(a.xmin) > 0 AND c.relkind = 'r' AND c.relpersistence = 'p'
         AND tag = 'ALTER TABLE' AND pgaa.set_of(c.oid) IS NULL;

@@ -35,9 +35,9 @@ BEGIN
 END
 $function$;
 
--- Rails, Prisma and others take an advisory lock, so that a second migration waits and then finds nothing to do. With the locks
--- off, that holds on one node only. A second migration on another node is then ended at its first statement, which the last holder
--- of the lease has just run: else the two would take turns, and both could fail.
+-- Rails, Prisma and others take an advisory lock, so that a second migration waits and then finds nothing to do. With pgaa.row_locks off,
+-- that lock holds on one node only. So a second migration on another node is aborted at its first statement if the last holder of the lease
+-- has just run the same one. Otherwise the two would take turns, and both could fail.
 CREATE OR REPLACE FUNCTION pgaa.refuse_repeated_migration(next text) RETURNS void LANGUAGE plpgsql AS $function$
 BEGIN
     IF pg_catalog.current_setting('pgaa.row_locks', true) = 'on' OR NOT EXISTS (

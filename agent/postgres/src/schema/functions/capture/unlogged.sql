@@ -46,7 +46,7 @@ BEGIN
 END
 $function$;
 
--- Makes one relation logged that is older than the mesh or its upgrade, or the tables of one cycle of foreign keys, on this node.
+-- On this node, makes one unlogged relation logged that predates the mesh or its upgrade, or all tables in one cycle of foreign keys.
 -- Returns their names, or NULL if none is due.
 -- Once all nodes have a table logged, each agent adds it to replication, and sends its own rows.
 CREATE OR REPLACE FUNCTION pgaa.log_older_relation() RETURNS text
@@ -60,7 +60,8 @@ BEGIN
     END IF;
     -- A partitioned table has no storage, and SET LOGGED leaves it as it is.
     UPDATE pg_catalog.pg_class AS c SET relpersistence = 'p' FROM pgaa.unlogged_relations() AS u WHERE u.oid = c.oid AND u.relkind IN ('p', 'I');
-    -- A logged table can't refer to an unlogged one. So take the table that reaches the fewest others: none, or its cycle.
+    -- A logged table can't refer to an unlogged one. So choose the table whose foreign keys reach the fewest unlogged tables: none, or only
+    -- those of its own cycle.
     WITH RECURSIVE due AS MATERIALIZED (
         SELECT u.oid, u.relkind, u.relpages FROM pgaa.unlogged_relations() AS u WHERE u.relkind IN ('r', 'S')
     ), reached (start, relation) AS (

@@ -28,9 +28,10 @@ BEGIN
 END
 $function$;
 
--- pg_cron's launcher starts the jobs that were due after this time: the last recorded run of any node. A job that has changed since then
--- may not have been due. Five minutes are what pg_cron itself catches up with. NULL if runs aren't recorded.
-CREATE OR REPLACE FUNCTION pgaa.jobs_started_until() RETURNS timestamptz
+-- pg_cron's launcher starts the jobs that were due after this time: the last recorded run of any node. The time is not before the last
+-- change of a job, which may not have been due earlier. It is at most five minutes ago, which is pg_cron's own limit for catching up. NULL
+-- if runs aren't recorded. While the launcher catches up, its own runs don't count.
+CREATE OR REPLACE FUNCTION pgaa.jobs_started_until(is_catching_up boolean) RETURNS timestamptz
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET datestyle = 'ISO' AS $function$
 DECLARE
     runs oid := pgaa.cron_table('job_run_details');
@@ -39,7 +40,7 @@ BEGIN
         RETURN NULL;
     END IF;
     RETURN greatest(
-        pgaa.summarize_table(runs,
+        pgaa.summarize_table(CASE WHEN NOT is_catching_up THEN runs END,
             'pg_catalog.concat(coalesce(pg_catalog.max(coalesce(j.start_time, pg_catalog.pg_xact_commit_timestamp(j.xmin))), ''-infinity''))')::timestamptz,
         pgaa.summarize_table(pgaa.cron_table('job'),
             'pg_catalog.concat(coalesce(pg_catalog.max(pg_catalog.pg_xact_commit_timestamp(j.xmin)), ''-infinity''))')::timestamptz,

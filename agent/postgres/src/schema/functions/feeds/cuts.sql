@@ -1,5 +1,5 @@
--- A consumer's position is a term above the LSN of that term's node. A cut says for each author how far its transactions precede a
--- position, and so means the same on all nodes. docs/design/feeds.md
+-- A consumer's position has a term's number in its upper 16 bits, and an LSN of that term's node in the others. A cut says for each author
+-- how far its transactions precede a position, and so means the same on all nodes. docs/design/feeds.md
 
 -- The module replaces the body. Reads up to 32 MB of the WAL, and returns where it has stopped, followed by the three arrays of
 -- pgaa.feed_step. The first entry of each origin is its position at `after`.
@@ -36,7 +36,7 @@ BEGIN
 END
 $function$;
 
--- How far this node had applied the other nodes at one of its LSNs. The next commit of each author shows that.
+-- How far this node had applied the other nodes at one of its LSNs. The first commit of each author after that LSN shows it.
 CREATE OR REPLACE FUNCTION pgaa.applied_before(lsn int8) RETURNS jsonb LANGUAGE plpgsql AS $function$
 DECLARE
     silent jsonb := (SELECT coalesce(pg_catalog.jsonb_object_agg(a.author, pgaa.lsn_number(s.remote_lsn)), '{}')
@@ -58,7 +58,7 @@ BEGIN
 END
 $function$;
 
--- The cut at an LSN of a term. Only the term's own node knows it beyond the recorded steps.
+-- The cut at an LSN of a term. Beyond the recorded steps, only the term's own node can compute it.
 CREATE OR REPLACE FUNCTION pgaa.cut_at(term pgaa.feed_term, lsn int8) RETURNS jsonb LANGUAGE plpgsql AS $function$
 DECLARE
     unrecorded jsonb := CASE WHEN lsn > term.recorded THEN pgaa.applied_before(lsn) END;
@@ -88,7 +88,8 @@ $function$;
 
 CREATE OR REPLACE FUNCTION pgaa.feed_position(number int4, lsn int8) RETURNS int8 LANGUAGE sql IMMUTABLE RETURN (number::int8 << 48) + lsn;
 
--- A feed's latest term, or the latest with this number. A node that fails at once may leave a term whose number the next node takes too.
+-- A feed's latest term, or the latest with this number. Two terms can have the same number if the node of the first failed right after
+-- starting it.
 CREATE OR REPLACE FUNCTION pgaa.latest_feed_term(wanted int8, wanted_number int4 DEFAULT NULL) RETURNS pgaa.feed_term
     LANGUAGE plpgsql STABLE AS $function$
 BEGIN
@@ -104,7 +105,8 @@ BEGIN
 END
 $function$;
 
--- Stores that the consumer has all before this LSN of one of this node's terms, and deletes what only earlier positions need.
+-- Records that the consumer has confirmed everything before this LSN of one of this node's terms, and deletes what only earlier positions
+-- need.
 CREATE OR REPLACE FUNCTION pgaa.confirm_feed(term pgaa.feed_term, lsn int8) RETURNS void LANGUAGE plpgsql AS $function$
 DECLARE
     new_cut jsonb;

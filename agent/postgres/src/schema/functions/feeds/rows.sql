@@ -4,15 +4,15 @@
 -- The module replaces these three bodies. The first returns the hash by which a sender recognises the key.
 CREATE OR REPLACE FUNCTION pgaa.hash_key(relation oid, key text[]) RETURNS int8 LANGUAGE plpgsql STRICT AS 'BEGIN RETURN NULL; END';
 
--- What resend_row() would write for the step `withhold`.
+-- The message that resend_row() would write for the step `withhold`.
 CREATE OR REPLACE FUNCTION pgaa.withholding_message(relation oid, key text[]) RETURNS bytea LANGUAGE plpgsql STRICT AS 'BEGIN RETURN NULL; END';
 
--- Writes the present version of a row into the WAL, for the stream of one term. `step` is update, replace or withhold. Returns false if
--- it has sent a delete, which may also overtake an insert. A later call with the step `restore` then sends the row if there is one.
+-- Writes the present version of a row into the WAL, for the stream of one term. `step` is update, replace or withhold. Returns false if it
+-- has sent a delete. That delete may overtake an insert, so a later call with the step `restore` sends the row if it exists.
 CREATE OR REPLACE FUNCTION pgaa.resend_row(relation oid, key text[], stream int8, step text) RETURNS boolean
     LANGUAGE plpgsql STRICT AS 'BEGIN RETURN false; END';
 
--- Can two rows with different keys exclude each other?
+-- Can two rows with different keys violate a unique or exclusion constraint?
 CREATE OR REPLACE FUNCTION pgaa.may_collide(relation oid) RETURNS boolean LANGUAGE plpgsql STABLE AS $function$
 BEGIN
     RETURN (SELECT pg_catalog.count(*) > 1 FROM pg_catalog.pg_index AS x WHERE x.indrelid = relation AND (x.indisunique OR x.indisexclusion));
@@ -21,7 +21,7 @@ $function$;
 
 CREATE OR REPLACE FUNCTION pgaa.stream_id(term pgaa.feed_term) RETURNS int8 LANGUAGE sql IMMUTABLE RETURN term.feed # term.number::int8;
 
--- `keys` is as for suspects_name.sql.
+-- Marks rows as contested, if this node has a feed's slot. `keys` has the same format as in suspects_name.sql.
 CREATE OR REPLACE FUNCTION pgaa.note_contested(keys json, may_be_missing boolean) RETURNS void
     LANGUAGE plpgsql STRICT SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -33,7 +33,8 @@ BEGIN
 END
 $function$;
 
--- Call it before rows are repaired. A consumer that has read this node and moved on may have them wrong, so its new node resends them.
+-- Call it before rows are repaired. A consumer that has moved from this node to another may have the wrong versions of them, so they are
+-- queued for its new node to resend.
 CREATE OR REPLACE FUNCTION pgaa.note_repairs(relation text, keys json) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
     PERFORM pgaa.note_contested(pg_catalog.json_agg(pg_catalog.json_build_object('table', relation, 'key', k.key)), true)
@@ -45,7 +46,7 @@ BEGIN
 END
 $function$;
 
--- The sender calls it when a doubtful row gets this key, whose texts are in hexadecimal.
+-- Queues a key to be resent. The sender calls it when a row of doubtful_keys() changes to this key. `texts` are in hexadecimal.
 CREATE OR REPLACE FUNCTION pgaa.queue_feed_row(wanted int8, wanted_number int4, target oid, texts text[]) RETURNS boolean
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -58,7 +59,7 @@ BEGIN
 END
 $function$;
 
--- Call it in the transaction that undoes a late commit. The sender then leaves the rows without a key out of both.
+-- Call it in the transaction that undoes a late commit. The sender then omits rows without a key from both the commit and the undo.
 CREATE OR REPLACE FUNCTION pgaa.note_undone(logged pgaa.undo_log) RETURNS void LANGUAGE plpgsql AS $function$
 DECLARE
     epoch_us int8 := extract(epoch FROM timestamptz '2000-01-01 00:00+00') * 1000000;
@@ -100,8 +101,8 @@ BEGIN
 END
 $function$;
 
--- Queues the rows that a new term has to send: those that the consumer may have got wrong before `lsn` of the former term, this
--- node's contested ones, and those of late commits, which the former node may have applied.
+-- Queues the rows that a new term must resend: those that the consumer may have received in a wrong version before `lsn` of the former
+-- term, this node's contested rows, and the rows of late commits, which the former node may have applied.
 CREATE OR REPLACE FUNCTION pgaa.queue_feed_rows(term pgaa.feed_term, former pgaa.feed_term, lsn int8) RETURNS void LANGUAGE plpgsql AS $function$
 BEGIN
     INSERT INTO pgaa.feed_row (feed, number, id, is_due, relation, key, may_be_missing)
@@ -117,9 +118,9 @@ BEGIN
 END
 $function$;
 
--- The rows that the consumer may have wrong at `lsn`. A row that may collide is a line with an x and its withholding_message(), and is
--- queued again, because the stream may start after its last message. Other lines have a table, the number of its key's columns, those
--- columns, and the hashes of the keys that may be missing.
+-- Lists the rows of which the consumer may have a wrong version at `lsn`. If a table may_collide(), each row gets a line with an x and its
+-- withholding_message(). It is also queued again, because the stream may start after its last message. Any other table gets one line: its
+-- OID, the number of key columns, those columns, and the hashes of the keys that may be missing.
 CREATE OR REPLACE FUNCTION pgaa.doubtful_keys(term pgaa.feed_term, lsn int8) RETURNS SETOF text LANGUAGE plpgsql AS $function$
 DECLARE
     name text;
@@ -142,7 +143,7 @@ BEGIN
                           AND (r.sent_before IS NULL OR r.sent_before > lsn)))
               FROM pg_catalog.pg_index AS x WHERE x.indexrelid = pgaa.key_index(target);
         EXCEPTION WHEN data_exception THEN
-            -- The key has another type by now.
+            -- The key's type has changed since the row was queued.
             CONTINUE;
         END;
     END LOOP;
@@ -161,7 +162,8 @@ DECLARE
 BEGIN
     UPDATE pgaa.feed_row AS r SET sent_before = pgaa.lsn_number(pg_catalog.pg_current_wal_insert_lsn()) FROM pgaa.feed_term AS t
      WHERE (t.feed, t.number, t.node) = (r.feed, r.number, pgaa.own_digits()) AND r.state = 'sent' AND r.sent_before IS NULL;
-    -- The random order keeps locked rows from holding up the others. If rows may collide, the consumer must delete all before it gets one.
+    -- The random order keeps locked rows from holding up the others. If a table's rows may collide, the consumer must receive the deletes
+    -- of all queued rows before any of them is resent.
     FOR one IN SELECT r.*, pgaa.stream_id(t) AS stream FROM pgaa.feed_row AS r
                  JOIN pgaa.feed_term AS t ON (t.feed, t.number, t.node) = (r.feed, r.number, pgaa.own_digits())
                 WHERE r.is_due AND r.state <> 'sent'
@@ -177,7 +179,7 @@ BEGIN
             WHEN lock_not_available THEN is_sent := false; one.id := NULL;
             WHEN data_exception OR undefined_table THEN is_sent := true;
         END;
-        -- A new stream may have queued it again.
+        -- The state is compared because a new stream may have queued the row again.
         UPDATE pgaa.feed_row AS r SET state = CASE WHEN is_sent IS NOT FALSE THEN 'sent' WHEN step = 'withhold' THEN 'withheld' ELSE 'deleted' END
          WHERE (r.feed, r.number, r.id, r.is_due, r.state) = (one.feed, one.number, one.id, true, one.state);
         has_sent := has_sent OR FOUND AND (one.state <> 'deleted' OR is_sent IS NOT FALSE);

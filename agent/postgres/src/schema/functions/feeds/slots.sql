@@ -1,13 +1,13 @@
 -- Gives each node a copy of users' logical slots, and advances and drops the copies. docs/design/feeds.md
 
--- The module replaces both bodies. A slot's label is its feed's ID. It is a file, which PostgreSQL removes with the slot.
+-- The module replaces both bodies. A slot's label is its feed's ID. The label is a file, which PostgreSQL removes with the slot.
 CREATE OR REPLACE FUNCTION pgaa.slot_label(slot text) RETURNS int8 LANGUAGE plpgsql STRICT AS 'BEGIN RETURN NULL; END';
 CREATE OR REPLACE FUNCTION pgaa.label_slot(slot text, feed int8) RETURNS void LANGUAGE plpgsql STRICT AS 'BEGIN END';
 
 -- A subscription creates such a slot while it copies a table.
 CREATE OR REPLACE FUNCTION pgaa.is_copy_slot(slot text) RETURNS boolean LANGUAGE sql IMMUTABLE RETURN slot ~ '^pg_[0-9]+_sync_';
 
--- The lasting logical slots that users have on this node. `feed` is NULL for one that belongs to no feed yet.
+-- The users' persistent logical slots on this node. `feed` is NULL for one that belongs to no feed yet.
 CREATE OR REPLACE FUNCTION pgaa.consumer_slots()
     RETURNS TABLE (name text, plugin text, pid int4, restart int8, confirmed int8, is_lost boolean, feed int8) LANGUAGE sql AS $function$
 SELECT s.slot_name::text, s.plugin::text, s.active_pid, pgaa.lsn_number(s.restart_lsn), pgaa.lsn_number(s.confirmed_flush_lsn),
@@ -17,13 +17,13 @@ SELECT s.slot_name::text, s.plugin::text, s.active_pid, pgaa.lsn_number(s.restar
  WHERE s.database = pg_catalog.current_database() AND s.slot_name !~ '^(pgl_.*_)?pgaa_' AND NOT s.temporary AND s.confirmed_flush_lsn IS NOT NULL
 $function$;
 
--- The slots that lack what this node got when it was resynchronised, and that no other node has.
+-- The slots that exist only on this node, and lack the changes that it got by a resynchronisation.
 CREATE OR REPLACE FUNCTION pgaa.stale_slots() RETURNS SETOF text LANGUAGE sql AS $function$
 SELECT s.name FROM pgaa.stale_slot AS e JOIN pgaa.consumer_slots() AS s ON s.name = e.name
  WHERE s.feed IS NULL AND (e.emptied_at IS NULL OR pgaa.lsn_number(e.emptied_at) > s.confirmed)
 $function$;
 
--- A member of 0.6.0 lacks the tables.
+-- Can slots become feeds? Not while a member runs 0.6.0, which lacks the feeds' tables.
 CREATE OR REPLACE FUNCTION pgaa.can_share_slots() RETURNS boolean LANGUAGE plpgsql STABLE AS $function$
 BEGIN
     RETURN pgaa.do_all_run_module(9) AND pgaa.own_digits() IS NOT NULL
@@ -31,8 +31,8 @@ BEGIN
 END
 $function$;
 
--- Marks the feeds whose slot a user has dropped here, and makes a feed of each new slot. An active slot is left to its own sender,
--- which passes its name.
+-- Marks the feeds whose slot a user has dropped here, and makes a feed of each new slot. An active slot is registered only by its own WAL
+-- sender, which passes the slot's name as `own_slot`.
 CREATE OR REPLACE FUNCTION pgaa.register_slots(own_slot text) RETURNS void LANGUAGE plpgsql AS $function$
 DECLARE
     own text := pgaa.own_digits();
@@ -58,8 +58,8 @@ BEGIN
 END
 $function$;
 
--- This node's term, if it serves the feed. A consumer confirms to the slot, so this also stores the slot's position. That of a copy
--- that has replaced the term's slot says nothing about the consumer.
+-- Returns this node's term if it serves the feed, and stores the slot's position `lsn` as confirmed by the consumer. That is skipped if a
+-- copy has replaced the term's slot, because a copy's position says nothing about the consumer.
 CREATE OR REPLACE FUNCTION pgaa.follow_slot(wanted int8, lsn int8) RETURNS pgaa.feed_term LANGUAGE plpgsql AS $function$
 DECLARE
     term pgaa.feed_term := pgaa.latest_feed_term(wanted);
@@ -72,7 +72,7 @@ BEGIN
 END
 $function$;
 
--- Ends the slot's reader, and drops the slot on this node alone. It is copied again unless its feed is dropped.
+-- Terminates the slot's reader, and drops the slot on this node only. The agent copies it again unless its feed is dropped.
 CREATE OR REPLACE FUNCTION pgaa.discard_slot(slot text) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
     LOCK pgaa.feed_slot IN EXCLUSIVE MODE;
@@ -95,7 +95,7 @@ BEGIN
          WHERE k.feed = wanted;
     END IF;
 EXCEPTION WHEN object_in_use THEN
-    -- The consumer has just arrived.
+    -- The consumer has just connected to this slot.
     RETURN;
 END
 $function$;
@@ -112,7 +112,7 @@ BEGIN
     DELETE FROM pgaa.feed_term AS t USING pgaa.feed AS f WHERE f.id = t.feed AND f.dropped_at IS NOT NULL;
     DELETE FROM pgaa.feed_step AS s USING pgaa.feed AS f WHERE f.id = s.feed AND f.dropped_at IS NOT NULL;
     DELETE FROM pgaa.feed_row AS r USING pgaa.feed AS f WHERE f.id = r.feed AND f.dropped_at IS NOT NULL;
-    -- A node that was away learns from this row that its copy has to go.
+    -- A node that was away learns from a dropped feed's row that it must drop its copy.
     DELETE FROM pgaa.feed AS f WHERE f.dropped_at < pg_catalog.now() - interval '30 days';
     PERFORM pgaa.expire_contested_rows();
     RETURN EXISTS (SELECT FROM pgaa.feed AS f WHERE f.dropped_at IS NULL);
@@ -126,7 +126,8 @@ BEGIN
 END
 $function$;
 
--- A new slot would wait for all open transactions. A copy of the agent's own slot doesn't, and starts a little in the past.
+-- Creates the missing copies of the feeds' slots. Creating a slot would wait for all open transactions, so this copies the agent's own slot
+-- instead. Such a copy starts slightly in the past.
 CREATE OR REPLACE FUNCTION pgaa.copy_slots() RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
     missing record;

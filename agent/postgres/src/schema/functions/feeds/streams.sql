@@ -1,6 +1,6 @@
--- What a consumer's sender asks of the schema, through a session of its own (agent/module/src/session/feeds/). docs/design/feeds.md
+-- The functions that a consumer's WAL sender calls through a second session (agent/module/src/session/feeds/). docs/design/feeds.md
 
--- The module replaces the body: the end of this session's last commit.
+-- The module replaces this body. Returns the end LSN of this session's last commit.
 CREATE OR REPLACE FUNCTION pgaa.last_commit_end() RETURNS pg_lsn LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';
 
 CREATE OR REPLACE FUNCTION pgaa.own_name() RETURNS text LANGUAGE plpgsql STABLE AS $function$
@@ -53,7 +53,7 @@ BEGIN
 END
 $function$;
 
--- Starts a term on this node, which continues at an LSN of the former one.
+-- Starts a term on this node. It continues the term `former` from that term's position `lsn`.
 CREATE OR REPLACE FUNCTION pgaa.start_feed_term(slot text, former pgaa.feed_term, lsn int8, consumer_group int8) RETURNS pgaa.feed_term
     LANGUAGE plpgsql AS $function$
 #variable_conflict use_variable
@@ -140,7 +140,8 @@ BEGIN
 END
 $function$;
 
--- Stores what the consumer has confirmed, and records the next part of the WAL. Returns the end of that part, and whether more follows.
+-- Stores the consumer's confirmed position, and records the commits of the next part of the WAL as a step. Returns the LSN at which that
+-- step ends, and whether more WAL follows.
 CREATE OR REPLACE FUNCTION pgaa.record_feed(wanted int8, wanted_number int4, confirmed_lsn int8) RETURNS text
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE

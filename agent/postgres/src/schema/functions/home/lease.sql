@@ -10,7 +10,7 @@ CREATE OR REPLACE FUNCTION pgaa.enter_home_phase(term int8, phase int8, length_m
     LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';
 
 -- Another member's grant, counted from this session's previous call. Returns the phase of `term`, whether a majority backs it,
--- and 1 if the grant was made. That is 2 if this server doesn't count the voter yet.
+-- and 1 if the grant was made. The last element is 2 instead if this server doesn't count the voter yet.
 CREATE OR REPLACE FUNCTION pgaa.renew_home(term int8, voter uuid, length_ms int8) RETURNS int8[]
     LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';
 

@@ -74,15 +74,23 @@ BEGIN
 END
 $function$;
 
--- Gives each node a range of these sequences, unless another node has finished that. One that can't have ranges stays plain.
+-- Shares these sequences or gives each node a range of them, unless another node has finished the division. A sequence that can't have
+-- ranges stays plain.
 CREATE OR REPLACE FUNCTION pgaa.divide_sequences(sequences oid[]) RETURNS void
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET jit = off
 AS $function$
 DECLARE
+    shared oid[];
     one oid;
 BEGIN
     PERFORM pgaa.need_schema_lease();
-    FOR one IN SELECT s.seqrelid FROM pg_catalog.pg_sequence AS s WHERE s.seqrelid = ANY (sequences) AND pgaa.latest_term_node() = -1 LOOP
+    IF pgaa.latest_term_node() IS DISTINCT FROM -1 THEN
+        RETURN;
+    END IF;
+    shared := ARRAY(SELECT s.seqrelid FROM pg_catalog.pg_sequence AS s
+                     WHERE s.seqrelid = ANY (sequences) AND (SELECT pgaa.takes_blocks()) AND pgaa.is_shareable(s));
+    PERFORM pgaa.share_sequences(shared, false);
+    FOR one IN SELECT s.seqrelid FROM pg_catalog.pg_sequence AS s WHERE s.seqrelid = ANY (sequences) AND s.seqrelid <> ALL (shared) LOOP
         BEGIN
             PERFORM pgaa.spread_sequence(one::regclass::text);
         EXCEPTION WHEN feature_not_supported THEN

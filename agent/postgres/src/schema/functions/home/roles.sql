@@ -1,6 +1,7 @@
 -- A role has one home only, and keeps it.
 
--- Has the first role the privileges of the second, or can it become that? Since PostgreSQL 16 a member may have neither, as a role's creator.
+-- Does `member` inherit the privileges of `role`, or may it SET ROLE to it? Since PostgreSQL 16 a member can have neither right, as is the
+-- case for a role's creator.
 CREATE OR REPLACE FUNCTION pgaa.can_act_as(member oid, role oid) RETURNS boolean LANGUAGE sql STABLE AS $function$
 SELECT pg_catalog.pg_has_role(member, role,
            CASE WHEN pg_catalog.current_setting('server_version_num')::int4 < 160000 THEN 'MEMBER' ELSE 'USAGE, SET' END)
@@ -20,7 +21,7 @@ SELECT l.name, coalesce('writes.site_roles.' || s.name, 'writes.home_roles')
  WHERE NOT l.is_of_site OR l.place % 2 = 0
 $function$;
 
--- Those that no role has.
+-- The listed names for which no role exists.
 CREATE OR REPLACE FUNCTION pgaa.missing_roles(home_roles text, site_roles text) RETURNS text[]
     LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
 SELECT ARRAY(SELECT pg_catalog.format('%I (%s)', l.name, l.setting) FROM pgaa.listed_roles(home_roles, site_roles) AS l
@@ -40,7 +41,7 @@ WITH RECURSIVE member AS (
 SELECT m.oid, m.setting FROM member AS m
 $function$;
 
--- The roles whose memberships give them several.
+-- The roles whose memberships give them several homes.
 CREATE OR REPLACE FUNCTION pgaa.shared_roles(home_roles text, site_roles text) RETURNS TABLE (role name, settings text)
     LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
 SELECT pg_catalog.pg_get_userbyid(h.role), pg_catalog.string_agg(h.setting, ' and ' ORDER BY h.setting)
@@ -55,7 +56,7 @@ SELECT coalesce(pg_catalog.jsonb_object_agg(r.role, r.homes), '{}')
          GROUP BY h.role) AS r
 $function$;
 
--- The module calls the first before a statement that changes roles or memberships, and the second after it.
+-- The module calls note_homes() before a statement that changes roles or memberships, and check_homes() after it.
 CREATE OR REPLACE FUNCTION pgaa.note_homes() RETURNS void LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
     PERFORM pgaa.remember('homes', pgaa.current_homes()::text);

@@ -18,7 +18,7 @@ BEGIN
 END
 $function$;
 
--- The module asks it for each term whose commits it applies.
+-- Has the term's home a later term? The module calls this for each term whose commits it applies.
 CREATE OR REPLACE FUNCTION pgaa.is_superseded(wanted int8) RETURNS boolean LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
     RETURN EXISTS (SELECT FROM pgaa.term AS t WHERE t.id = wanted AND t.id <> (pgaa.latest_term(t.home)).id);
@@ -35,7 +35,8 @@ WITH RECURSIVE history (term, kept) AS (
 TABLE history
 $function$;
 
--- This node has all commits of the term with a lower ticket. The undo log keeps the others for as long as the term is the latest.
+-- A term's watermark: this node has all of the term's commits with a lower ticket. The undo log keeps the other commits for as long as the
+-- term is the latest.
 CREATE OR REPLACE FUNCTION pgaa.watermark_of(wanted int8) RETURNS int8 LANGUAGE plpgsql STABLE AS $function$
 BEGIN
     RETURN coalesce((SELECT u.watermark FROM pgaa.undo_log AS u WHERE u.term = wanted ORDER BY u.ticket DESC LIMIT 1), 0);
@@ -105,15 +106,15 @@ SELECT u.ctid, u.xmin
  WHERE (t.id, u.ticket) NOT IN (SELECT c.term, c.ticket FROM pgaa.late_commit AS c)
 $function$;
 
--- Its incident lists the late commits that followed, so those stay meanwhile.
+-- Has a withdrawn commit an open incident? The incident lists the late commits that followed, so those must not expire yet.
 CREATE OR REPLACE FUNCTION pgaa.has_undecided_withdrawal() RETURNS boolean LANGUAGE plpgsql STABLE AS $function$
 BEGIN
     RETURN EXISTS (SELECT FROM pgaa.open_incidents() AS i JOIN pgaa.late_commit AS c ON c.id = i.id);
 END
 $function$;
 
--- Deletes some of what no term can undo or replay any more. All members have applied the transactions before `horizon`, and the terms
--- that they had begun until then are known here. Returns whether it has finished.
+-- Deletes a batch of the entries that no term can undo or replay any more. All members have applied the transactions before `horizon`, and
+-- the terms that they had begun until then are known here. Returns whether it has finished.
 CREATE OR REPLACE FUNCTION pgaa.expire_undo_log(horizon xid) RETURNS boolean LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
     -- A pending commit may depend on one that was withdrawn.

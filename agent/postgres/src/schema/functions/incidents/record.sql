@@ -26,8 +26,8 @@ BEGIN
 END
 $function$;
 
--- The module calls it when concurrent writes have met in a table with row locks. Outside an absence, a role that has turned the locks
--- off explains that. All nodes derive the same number until the incident is decided, so a table has one at a time.
+-- The module calls it when concurrent writes conflict in a table with row locks. If no peer was absent and a role has the locks turned off,
+-- the conflict is expected. All nodes derive the same ID until the incident is decided, so a table has one at a time.
 CREATE OR REPLACE FUNCTION pgaa.record_lost_writes(relation oid, is_of_absence boolean) RETURNS void
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE

@@ -48,7 +48,7 @@ SELECT pg_catalog.array_agg(p.part ORDER BY c.key, p.place)
  CROSS JOIN LATERAL (VALUES (1, c.key), (2, c.value)) AS p(place, part)
 $function$;
 
--- Has this server loaded the module? Without it any role can make up the setting, but then that is hidden.
+-- Has this server loaded the module? Without it any role can define the setting as a placeholder, which has the flag NO_SHOW_ALL.
 CREATE OR REPLACE FUNCTION pgaa.has_module() RETURNS boolean LANGUAGE sql STABLE AS $function$
 SELECT coalesce('NO_SHOW_ALL' <> ALL (pg_catalog.pg_settings_get_flags('pgaa.module_version')), false)
 $function$;
@@ -62,8 +62,8 @@ INSERT INTO pgaa.unverified_table AS u (relation, state) VALUES (marked, new_sta
  WHERE u.state <> 'differs' OR new_state <> 'differs'
 $function$;
 
--- Notes whether this server sends row changes, which takes the module. When it begins to, its tables without a key may
--- differ from those of other nodes. Returns whether it is news.
+-- Notes whether this server sends row changes, which requires the module. When it begins to, its tables without a key may
+-- differ from those of other nodes. Returns whether that has changed.
 CREATE OR REPLACE FUNCTION pgaa.note_module() RETURNS boolean LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
     UPDATE pgaa.local AS l SET sends_row_changes = pgaa.has_module() WHERE l.sends_row_changes <> pgaa.has_module();

@@ -61,7 +61,7 @@ BEGIN
          CROSS JOIN LATERAL pg_catalog.pg_xact_commit_timestamp_origin(d.applier) AS o;
         IF FOUND THEN
             PERFORM pgaa.mark_unverified(target, 'queued');
-            -- The comparison finds no difference if their author is resynchronised or leaves.
+            -- Record an incident too: the comparison finds no difference if the author of these changes is resynchronised or leaves.
             PERFORM pgaa.record_lost_writes(target, true) WHERE target IS NOT NULL;
         END IF;
     END LOOP;

@@ -126,7 +126,7 @@ BEGIN
 END
 $function$;
 
--- Has the row check compare the rows of a change that this node has skipped.
+-- Queues the rows of a change that this node has skipped, so that the row check compares them.
 CREATE OR REPLACE FUNCTION pgaa.queue_change(name text, target oid, old_row jsonb, new_row jsonb, committed_us int8) RETURNS void
     LANGUAGE sql AS $function$
 SELECT pgaa.queue_rows(pg_catalog.jsonb_agg(DISTINCT pg_catalog.jsonb_build_object(

@@ -27,7 +27,7 @@ BEGIN
         IF pg_catalog.pg_sequence_last_value('pgaa.schema_commits_announced') >= ticket AND term = pgaa.schema_lease_held() THEN
             RETURN;
         END IF;
-        -- A concurrent transaction may set a lower one.
+        -- Repeated in each iteration, because a concurrent transaction may overwrite it with a lower ticket.
         PERFORM pg_catalog.setval('pgaa.schema_commits_requested', ticket) FROM pgaa.schema_commits_requested AS r WHERE r.last_value < ticket;
         PERFORM pg_catalog.pg_sleep(0.001);
     END LOOP;
@@ -46,8 +46,8 @@ BEGIN
 END
 $function$;
 
--- The agent's side of that wait. Returns the ticket of a commit that is to be announced, the number of this node's newest change, and
--- whether several transactions use the lease. Those two are read after the ticket, so they cover all transactions up to it.
+-- The agent's side of check_schema_lease(). Returns the ticket of a commit that is to be announced, the number of this node's newest
+-- change, and whether several transactions use the lease. The last two are read after the ticket, so they cover all transactions up to it.
 CREATE OR REPLACE FUNCTION pgaa.await_schema_commit(patience interval) RETURNS TABLE (ticket int8, change int8, is_concurrent boolean)
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE

@@ -28,7 +28,7 @@ BEGIN
 END
 $function$;
 
--- This node's number in the protocol. NULL in a copy of a node, which must not speak for it.
+-- This node's number in the lock protocol. NULL on a clone of a node, which must not act for the original.
 CREATE OR REPLACE FUNCTION pgaa.lock_node() RETURNS int8 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
     RETURN (SELECT ('x' || n.digits)::bit(32)::int8
@@ -59,7 +59,7 @@ BEGIN
 END
 $function$;
 
--- That report, with the names of the nodes. The agent passes it on to `status`.
+-- The report of lock_state(), with the names of the nodes. The agent passes it on to `status`.
 CREATE OR REPLACE FUNCTION pgaa.lock_report(starts boolean) RETURNS jsonb LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
     report jsonb := pgaa.lock_state(starts AND NOT pgaa.are_row_locks_off(false));

@@ -28,7 +28,7 @@ SELECT CASE WHEN grantor <> 10 AND pg_catalog.current_setting('server_version_nu
             THEN pg_catalog.pg_get_userbyid(grantor)::text END
 $function$;
 
--- The comment on the database is that of the role 0.
+-- The comments on roles. The database's comment is returned with the role 0.
 CREATE OR REPLACE FUNCTION pgaa.role_comments() RETURNS TABLE (role oid, comment text) LANGUAGE sql STABLE AS $function$
 SELECT CASE WHEN c.classoid = 'pg_catalog.pg_authid'::regclass THEN c.objoid ELSE 0 END, c.description
   FROM pg_catalog.pg_shdescription AS c
@@ -37,7 +37,7 @@ SELECT CASE WHEN c.classoid = 'pg_catalog.pg_authid'::regclass THEN c.objoid ELS
        AND c.objoid = (SELECT d.oid FROM pg_catalog.pg_database AS d WHERE d.datname = pg_catalog.current_database())
 $function$;
 
--- The bootstrap superuser and the agent's superusers. Only their passwords travel, so that no change can lock an agent out.
+-- The bootstrap superuser and the agent's superusers. Only their passwords are replicated, so that no change can lock an agent out.
 CREATE OR REPLACE FUNCTION pgaa.is_own_superuser(wanted oid) RETURNS boolean LANGUAGE plpgsql STABLE AS $function$
 BEGIN
     RETURN wanted = 10 OR EXISTS (

@@ -65,7 +65,7 @@ DECLARE
     changes jsonb;
 BEGIN
     IF known.name IS NULL AND NOT first AND pgaa.is_own_superuser(id) THEN
-        -- This node was upgraded. Its password may be an outdated one, and the mesh may have a newer one.
+        -- This node was upgraded. Its superuser's password may be outdated, so it must not replace a newer one in the mesh.
         first := true;
         INSERT INTO pgaa.role_arrived (name) VALUES (wanted);
     END IF;
@@ -163,8 +163,8 @@ BEGIN
 END
 $function$;
 
--- The module calls it after a rename. Schema changes name roles, so it takes its place among them. No change gets this number, so the
--- next holder waits for the end of the lease.
+-- The module calls it after a role is renamed. Schema changes name roles, so the rename is ordered among them. It takes a number that no
+-- change gets, so the next holder waits for the end of this lease.
 CREATE OR REPLACE FUNCTION pgaa.order_role_rename() RETURNS void
     LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN

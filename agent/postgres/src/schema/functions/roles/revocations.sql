@@ -1,11 +1,11 @@
 -- A node that returns refuses the roles whose password or privileges were revoked meanwhile. docs/design/roles.md
 
--- The module replaces this body. For so long the first roles can't log in, and the members of the others can't run statements either. 0
--- stands for all roles but superusers.
+-- The module replaces this body. For `length_ms`, the roles in `logins` can't log in, and the members of `groups` can neither log in nor
+-- run statements. The OID 0 stands for all roles but superusers.
 CREATE OR REPLACE FUNCTION pgaa.suspend_roles(logins oid[], groups oid[], length_ms int8) RETURNS void LANGUAGE plpgsql STRICT AS 'BEGIN END';
 
--- Suspends the roles of these revocations (ddl/sql/revocations.sql) that this node lacks, and returns those. A revocation is an item of a
--- role, or a schema change.
+-- Finds the revocations (ddl/sql/revocations.sql) that this node has not applied, suspends their roles, and returns those revocations. A
+-- revocation is an item of a role, or a schema change.
 CREATE OR REPLACE FUNCTION pgaa.follow_revocations(revocations jsonb, length_ms int8) RETURNS jsonb
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE

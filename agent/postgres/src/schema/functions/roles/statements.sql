@@ -126,7 +126,8 @@ BEGIN
     IF value IS NULL THEN
         RETURN pg_catalog.format('ALTER %s RESET %I', target, object);
     END IF;
-    -- These two are lists of names, which SET would quote. A tablespace that is missing here would make set_config() fail.
+    -- search_path and temp_tablespaces are lists of names, which SET would quote as one. set_config() avoids that for the first, but would
+    -- fail on a tablespace that is missing here.
     IF pg_catalog.lower(object) = 'search_path' THEN
         RETURN pg_catalog.format('SELECT pg_catalog.set_config(''search_path'', %L, true); ALTER %s SET search_path FROM CURRENT; '
                                  'SELECT pg_catalog.set_config(''search_path'', %L, true)', word, target, pg_catalog.current_setting('search_path'));

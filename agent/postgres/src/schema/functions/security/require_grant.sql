@@ -1,5 +1,5 @@
--- The module calls it for a relation of ours (agent/module/src/session/scaffolding/privileges.rs). `privileges` has a bit for each of INSERT,
--- SELECT, UPDATE and DELETE, from the lowest.
+-- The module calls it for a relation in the schemas pgaa and pglogical (agent/module/src/session/scaffolding/privileges.rs). `privileges`
+-- has a bit for each of INSERT, SELECT, UPDATE and DELETE, from the lowest.
 CREATE OR REPLACE FUNCTION pgaa.require_grant(relation oid, role oid, privileges int4) RETURNS void
     LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN

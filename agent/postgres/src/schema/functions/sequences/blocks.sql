@@ -1,4 +1,4 @@
--- Shared sequences, of which the nodes take blocks. The module gives their values. docs/design/sequences.md
+-- Shared sequences, of which the nodes take blocks. The module generates their values. docs/design/sequences.md
 
 -- Are sequences shared from now on? Otherwise they get ranges, for which no node ever waits or needs the module.
 CREATE OR REPLACE FUNCTION pgaa.takes_blocks() RETURNS boolean LANGUAGE plpgsql STABLE AS $function$
@@ -8,7 +8,7 @@ BEGIN
 END
 $function$;
 
--- The same for the current schema change. Its author decides once for each transaction, and sends the answer.
+-- takes_blocks() for the current schema change. The change's author decides once for each transaction, and sends the answer.
 CREATE OR REPLACE FUNCTION pgaa.change_takes_blocks() RETURNS boolean LANGUAGE plpgsql AS $function$
 BEGIN
     RETURN coalesce(nullif(pgaa.remembered('blocks'), ''), pgaa.remember('blocks', pgaa.takes_blocks()::text))::boolean;
@@ -21,7 +21,8 @@ BEGIN
 END
 $function$;
 
--- Can the nodes take blocks of it? One with the limits of a range is from an earlier release or its dump, and keeps to ranges.
+-- Can the nodes take blocks of this sequence? If its limits are those of a range, it comes from an earlier release or from a dump of one,
+-- and keeps using ranges.
 CREATE OR REPLACE FUNCTION pgaa.is_shareable(own pg_catalog.pg_sequence) RETURNS boolean LANGUAGE plpgsql STABLE AS $function$
 BEGIN
     RETURN NOT (pgaa.is_range(own.seqmin, own.seqmax) AND own.seqmax::numeric - own.seqmin > 254) AND NOT pgaa.is_stepped(own.seqrelid)
@@ -33,7 +34,7 @@ BEGIN
 END
 $function$;
 
--- Counts all values up to this one as given, while other sessions take values. The module replaces this body.
+-- Marks all values up to `given` as used. Other sessions may draw values meanwhile. The module replaces this body.
 CREATE OR REPLACE FUNCTION pgaa.advance_counter(sequence oid, given int8) RETURNS void LANGUAGE plpgsql STRICT AS $function$
 BEGIN
     PERFORM pg_catalog.setval(sequence, least(given, s.seqmax)) FROM pg_catalog.pg_sequence AS s
@@ -41,14 +42,14 @@ BEGIN
 END
 $function$;
 
--- The furthest value that any node is known to have given; NULL if there is none. A cycle has only this node's.
+-- The furthest value that any node is known to have generated; NULL if there is none. For a cycling sequence, only this node counts.
 CREATE OR REPLACE FUNCTION pgaa.last_given(sequence oid) RETURNS int8
     LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
     own pg_catalog.pg_sequence := (SELECT s FROM pg_catalog.pg_sequence AS s WHERE s.seqrelid = sequence);
     known int8[] := pg_catalog.pg_sequence_last_value(sequence) || ARRAY(
         SELECT p.given FROM pgaa.sequence_position AS p
-         WHERE p.sequence = own.seqrelid AND p.node <> pgaa.own_number() AND p.first IS NOT NULL AND NOT own.seqcycle
+         WHERE p.sequence = own.seqrelid AND p.node <> (SELECT pgaa.own_number()) AND p.first IS NOT NULL AND NOT own.seqcycle
            AND p.given BETWEEN own.seqmin AND own.seqmax);
 BEGIN
     RETURN (SELECT CASE WHEN own.seqincrement > 0 THEN pg_catalog.max(k.value) ELSE pg_catalog.min(k.value) END
@@ -56,13 +57,13 @@ BEGIN
 END
 $function$;
 
--- The length of a round; 0 without a cycle.
+-- The number of values in one cycle of the sequence; 0 if it doesn't cycle.
 CREATE OR REPLACE FUNCTION pgaa.period_of(own pg_catalog.pg_sequence) RETURNS int8 LANGUAGE sql IMMUTABLE
     RETURN CASE WHEN own.seqcycle
                 THEN least(pg_catalog.div(own.seqmax::numeric - own.seqmin, pg_catalog.abs(own.seqincrement::numeric)) + 1, 9223372036854775807)
                 ELSE 0 END;
 
--- No event trigger captures the statement.
+-- Runs lift_range() with settings under which no event trigger captures its statement.
 CREATE OR REPLACE FUNCTION pgaa.lift_missed_range(own pg_catalog.pg_sequence) RETURNS void
     LANGUAGE plpgsql SET session_replication_role = replica SET pgaa.author = '' AS $function$
 BEGIN
@@ -70,51 +71,71 @@ BEGIN
 END
 $function$;
 
--- Runs on all nodes, with the arguments that share_sequence() has chosen.
-CREATE OR REPLACE FUNCTION pgaa.number_values(sequence oid, id int8, origin int8, owner int8) RETURNS void
-    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+-- Runs on all nodes. `numbering` has the name, ID and origin that share_sequences() has chosen for each sequence.
+CREATE OR REPLACE FUNCTION pgaa.number_values(numbering jsonb, owner int8) RETURNS void
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET jit = off
+AS $function$
+DECLARE
+    is_owner boolean := owner = pgaa.own_number();
+    one record;
 BEGIN
-    -- This node may have missed a time with one writer.
-    PERFORM pgaa.lift_missed_range(r) FROM pgaa.ranged_sequence(sequence) AS r WHERE r.seqrelid IS NOT NULL;
-    DELETE FROM pgaa.shared_sequence AS h WHERE h.sequence = number_values.sequence::int8;
-    -- Each lane has a stripe even of a short sequence.
-    INSERT INTO pgaa.shared_sequence
-    SELECT s.seqrelid::int8, id, origin, s.seqincrement,
-           greatest(1, least(32, pg_catalog.div(s.seqmax::numeric - s.seqmin, pg_catalog.abs(s.seqincrement::numeric) * 1024))),
-           pgaa.period_of(s), owner = pgaa.own_number()
-      FROM pg_catalog.pg_sequence AS s WHERE s.seqrelid = sequence;
-    PERFORM pgaa.invalidate_relation(sequence);
+    FOR one IN
+        SELECT pg_catalog.to_regclass(e.item ->> 0)::oid AS sequence, (e.item ->> 1)::int8 AS id, (e.item ->> 2)::int8 AS origin
+          FROM pg_catalog.jsonb_array_elements(numbering) AS e(item)
+    LOOP
+        -- Creating the sequence has failed on this node, which was already reported.
+        CONTINUE WHEN one.sequence IS NULL;
+        -- The sequence may still have a range here, if this node has missed a period with one writer.
+        PERFORM pgaa.lift_missed_range(r) FROM pgaa.ranged_sequence(one.sequence) AS r WHERE r.seqrelid IS NOT NULL;
+        DELETE FROM pgaa.shared_sequence AS h WHERE h.sequence = one.sequence::int8;
+        -- A short sequence gets narrower stripes, so that each lane still has one.
+        INSERT INTO pgaa.shared_sequence
+        SELECT s.seqrelid::int8, one.id, one.origin, s.seqincrement,
+               greatest(1, least(32, pg_catalog.div(s.seqmax::numeric - s.seqmin, pg_catalog.abs(s.seqincrement::numeric) * 1024))),
+               pgaa.period_of(s), is_owner
+          FROM pg_catalog.pg_sequence AS s WHERE s.seqrelid = one.sequence;
+        PERFORM pgaa.invalidate_relation(one.sequence);
+    END LOOP;
 END
 $function$;
 
--- Makes all nodes take blocks of a sequence, behind all values that are in use. With `restarts` they begin at this node's next value.
-CREATE OR REPLACE FUNCTION pgaa.share_sequence(sequence oid, restarts boolean) RETURNS void
-    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
-DECLARE
-    term int8 := pgaa.need_schema_lease();
-    own pg_catalog.pg_sequence := (SELECT s FROM pg_catalog.pg_sequence AS s WHERE s.seqrelid = sequence);
-    id int8 := pg_catalog.uuid_hash_extended(pg_catalog.gen_random_uuid(), 0);
-    origin numeric;
+-- The value from which a sequence's blocks are numbered. It lies beyond all values that are in use, or with `restarts` it is this node's next one.
+CREATE OR REPLACE FUNCTION pgaa.choose_origin(own pg_catalog.pg_sequence, restarts boolean, me int8) RETURNS int8 LANGUAGE plpgsql AS $function$
 BEGIN
-    PERFORM pgaa.assign_first_lanes();
-    IF NOT restarts AND NOT own.seqcycle THEN
+    IF own.seqcycle THEN
+        RETURN greatest(CASE WHEN own.seqincrement > 0 THEN own.seqmin ELSE own.seqmax END, -9223372036854775807);
+    ELSIF NOT restarts THEN
         PERFORM pgaa.advance_counter(own.seqrelid, pgaa.last_given(own.seqrelid)),
                 pgaa.advance_counter(own.seqrelid, pgaa.highest_loaded(own));
         -- Another node may be anywhere in its last block.
         PERFORM pgaa.advance_counter(own.seqrelid, greatest(least(h.origin + a.ceded::numeric * h.step, own.seqmax), own.seqmin)::int8)
            FROM pgaa.shared_sequence AS h JOIN pgaa.sequence_account AS a ON a.id = h.id
           WHERE h.sequence = own.seqrelid::int8 AND h.period = 0 AND (h.step > 0) = (own.seqincrement > 0)
-            AND EXISTS (SELECT FROM pgaa.sequence_position AS p
-                         WHERE p.sequence = own.seqrelid AND p.node <> pgaa.own_number() AND p.first IS NOT NULL);
+            AND EXISTS (SELECT FROM pgaa.sequence_position AS p WHERE p.sequence = own.seqrelid AND p.node <> me AND p.first IS NOT NULL);
     END IF;
-    origin := CASE WHEN NOT own.seqcycle THEN (pgaa.own_position(own, 0, false)).given::numeric + own.seqincrement
-                   WHEN own.seqincrement > 0 THEN own.seqmin ELSE own.seqmax END;
-    origin := greatest(least(origin, 9223372036854775807), -9223372036854775807);
+    RETURN greatest(least((pgaa.own_position(own, 0, false)).given::numeric + own.seqincrement, 9223372036854775807), -9223372036854775807);
+END
+$function$;
+
+-- Makes all nodes take blocks of these sequences, by one schema change.
+CREATE OR REPLACE FUNCTION pgaa.share_sequences(sequences oid[], restarts boolean) RETURNS void
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+    term int8 := pgaa.need_schema_lease();
+    me int8 := pgaa.own_number();
+    numbering jsonb;
+BEGIN
+    SELECT pg_catalog.jsonb_agg(pg_catalog.jsonb_build_array(
+               s.seqrelid::regclass::text, pg_catalog.uuid_hash_extended(pg_catalog.gen_random_uuid(), 0), pgaa.choose_origin(s, restarts, me)))
+      INTO numbering FROM pg_catalog.pg_sequence AS s WHERE s.seqrelid = ANY (sequences);
+    IF numbering IS NULL THEN
+        RETURN;
+    END IF;
+    PERFORM pgaa.assign_first_lanes();
     IF term <> 0 THEN
-        PERFORM pgaa.record_change(current_user, '{}', 'SELECT', pg_catalog.format(
-            'SELECT pgaa.number_values(%L::pg_catalog.regclass, %L, %L, %L)', sequence::regclass, id, origin, pgaa.own_number()), NULL);
+        PERFORM pgaa.record_change(current_user, '{}', 'SELECT', pg_catalog.format('SELECT pgaa.number_values(%L, %L)', numbering, me), NULL);
     END IF;
-    PERFORM pgaa.number_values(sequence, id, origin::int8, pgaa.own_number());
+    PERFORM pgaa.number_values(numbering, me);
 END
 $function$;
 
@@ -125,7 +146,7 @@ BEGIN
 END
 $function$;
 
--- After a statement has created or altered a sequence, on every node. Returns false if it needs a range instead.
+-- Runs on every node after a statement has created or altered a sequence. Returns false if the sequence needs ranges instead of blocks.
 CREATE OR REPLACE FUNCTION pgaa.follow_shared(own pg_catalog.pg_sequence, is_new boolean) RETURNS boolean LANGUAGE plpgsql AS $function$
 DECLARE
     known pgaa.shared_sequence := (SELECT h FROM pgaa.shared_sequence AS h WHERE h.sequence = own.seqrelid::int8);
@@ -134,8 +155,8 @@ BEGIN
         RETURN false;
     ELSIF pg_catalog.current_setting('session_replication_role') <> 'replica'
           AND (known.step, known.period) IS DISTINCT FROM (own.seqincrement, pgaa.period_of(own)) THEN
-        PERFORM pgaa.share_sequence(own.seqrelid, is_new OR coalesce(pgaa.statement_facts() ? 'starts', false)
-                                                            AND pg_catalog.pg_sequence_last_value(own.seqrelid) IS NULL);
+        PERFORM pgaa.share_sequences(ARRAY[own.seqrelid], is_new OR coalesce(pgaa.statement_facts() ? 'starts', false)
+                                                                    AND pg_catalog.pg_sequence_last_value(own.seqrelid) IS NULL);
     END IF;
     RETURN true;
 END
@@ -156,7 +177,7 @@ BEGIN
 END
 $function$;
 
--- An account without a sequence may be for a schema change that is still to arrive.
+-- Deletes the rows of dropped sequences. An account without a sequence stays for 30 days, because its schema change may still arrive.
 CREATE OR REPLACE FUNCTION pgaa.forget_dropped_sequences() RETURNS void LANGUAGE plpgsql AS $function$
 BEGIN
     WITH dropped AS (

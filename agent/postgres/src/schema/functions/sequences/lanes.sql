@@ -1,6 +1,6 @@
 -- The lanes of the shared sequences. They change hands under the schema lease. docs/design/sequences.md
 
--- The members should hold the lanes in turn.
+-- The intended holder of each lane: the lanes are assigned to the members round-robin.
 CREATE OR REPLACE FUNCTION pgaa.due_lanes(members int8[]) RETURNS SETOF pgaa.sequence_lane LANGUAGE sql IMMUTABLE AS $function$
 SELECT l.lane, m.sorted[l.lane % pg_catalog.cardinality(members) + 1]
   FROM pg_catalog.generate_series(0, 127) AS l(lane), (SELECT ARRAY(SELECT pg_catalog.unnest(members) ORDER BY 1)) AS m(sorted)
@@ -50,7 +50,7 @@ BEGIN
 END
 $function$;
 
--- The argument of note_lanes(). The positions show how far a former member has used its lanes while it was cut off.
+-- Computes the argument `ceded` of note_lanes(). The positions show how far a former member has used its lanes while it was cut off.
 CREATE OR REPLACE FUNCTION pgaa.ceded_indexes(members int8[]) RETURNS jsonb LANGUAGE sql STABLE AS $function$
 SELECT coalesce(pg_catalog.jsonb_object_agg(u.id, u.ceded), '{}')
   FROM (SELECT k.id, least(pg_catalog.max(k.ceded), 9223372036854775807) AS ceded

@@ -82,7 +82,7 @@ END
 $function$;
 
 -- A sequence's last_value, log_cnt and is_called; NULL if it was dropped meanwhile. It keeps no lock: there may be thousands of
--- sequences. The module replaces this body, which plans a query for each.
+-- sequences. The module replaces this body, because it would plan a query for each sequence.
 CREATE OR REPLACE FUNCTION pgaa.sequence_state(sequence oid) RETURNS int8[] LANGUAGE plpgsql STRICT AS $function$
 DECLARE
     state int8[];
@@ -184,7 +184,8 @@ $function$;
 CREATE OR REPLACE FUNCTION pgaa.check_sequences(INOUT senders text, OUT ending text[], OUT overlapping text[])
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-    running text := (SELECT pg_catalog.concat('since ', pg_catalog.max(r.backend_start)) FROM pg_catalog.pg_stat_replication AS r);
+    running text := (SELECT greatest(pg_catalog.max(r.backend_start), pg_catalog.pg_postmaster_start_time())::text
+                       FROM pg_catalog.pg_stat_replication AS r);
 BEGIN
     DELETE FROM pgaa.sequence_position AS p WHERE NOT EXISTS (SELECT FROM pg_catalog.pg_sequence AS s WHERE s.seqrelid = p.sequence);
     PERFORM pgaa.forget_dropped_sequences();

@@ -16,7 +16,7 @@ BEGIN
     PERFORM pgaa.need_schema_lease();
     IF pgaa.is_shared(sequence)
        OR pgaa.takes_blocks() AND (SELECT pgaa.is_shareable(s) FROM pg_catalog.pg_sequence AS s WHERE s.seqrelid = sequence) THEN
-        PERFORM pgaa.share_sequence(sequence, false);
+        PERFORM pgaa.share_sequences(ARRAY[sequence], false);
         RETURN;
     END IF;
     base := (SELECT l.ordinal FROM pgaa.local AS l);

@@ -1,5 +1,5 @@
 -- May a change that is more than a few heartbeats old still arrive? The module asks it before vacuum freezes recent rows.
--- Row locks take a peer for absent after the same silence, so no write was concurrent with a change that is less late.
+-- Row locks treat a peer as absent after the same timeout, so no write was concurrent with a change that arrives sooner.
 CREATE OR REPLACE FUNCTION pgaa.is_member_behind() RETURNS boolean
     LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN

@@ -6,7 +6,7 @@ SELECT s.oid::int8, s.subname, s.subenabled
  WHERE d.datname = pg_catalog.current_database()
 $function$;
 
--- Disables them, and ends their workers. Repeat it in new transactions until it returns true.
+-- Disables the users' subscriptions, and terminates their workers. Repeat it in new transactions until it returns true.
 CREATE OR REPLACE FUNCTION pgaa.stop_subscriptions() RETURNS boolean LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
     one record;
@@ -36,7 +36,7 @@ SELECT r.srsubid::int8, false, pg_catalog.jsonb_object_agg(pgaa.name_of(r.srreli
     ON CONFLICT (subscription) DO UPDATE SET tables = s.tables || excluded.tables
 $function$;
 
--- Gives each subscription its tables back, and enables it when it has all. The agent calls it while the node is ready.
+-- Restores each subscription's saved tables, and enables it once all are restored. The agent calls it while the node is ready.
 CREATE OR REPLACE FUNCTION pgaa.resume_subscriptions() RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
     one record;
@@ -46,7 +46,8 @@ BEGIN
     FOR one IN SELECT s.*, u.name, u.is_enabled
                  FROM pgaa.stopped_subscription AS s LEFT JOIN pgaa.user_subscriptions() AS u ON u.id = s.subscription
                 WHERE NOT EXISTS (SELECT FROM pgaa.drain) LOOP
-        -- The state "f" follows a table's initial copy. Its position is stored under the table's former OID.
+        -- The state "f" means that the initial copy has finished. Its position is stored under the table's former OID, so it isn't
+        -- restored.
         restored := ARRAY(SELECT t.key FROM pg_catalog.jsonb_each(one.tables) AS t
                            WHERE one.name IS NOT NULL AND pg_catalog.to_regclass(t.key) IS NOT NULL AND t.value ->> 0 <> 'f');
         INSERT INTO pg_catalog.pg_subscription_rel (srsubid, srrelid, srsubstate, srsublsn)
@@ -66,7 +67,7 @@ BEGIN
 END
 $function$;
 
--- Notes the enabled subscriptions whose worker has not lasted 5 s. One that fails is started again and again. The agent calls it.
+-- Notes the enabled subscriptions whose worker has not lasted 5 s. PostgreSQL keeps restarting a worker that fails. The agent calls it.
 CREATE OR REPLACE FUNCTION pgaa.watch_subscriptions() RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
     failing int8[] := ARRAY(

@@ -33,7 +33,7 @@ BEGIN
 END
 $function$;
 
--- Is it a materialized view whose rows all members take?
+-- Is this a materialized view whose rows are replicated? All members must be able to receive them.
 CREATE OR REPLACE FUNCTION pgaa.sends_view(relation oid) RETURNS boolean LANGUAGE plpgsql STABLE AS $function$
 BEGIN
     RETURN pgaa.do_all_run_module(9) AND pgaa.set_of('pgaa.view_change'::regclass) IS NOT NULL AND EXISTS (
@@ -44,7 +44,7 @@ BEGIN
 END
 $function$;
 
--- Notes which refresh a view has. It replaces the requests of an earlier release.
+-- Records which refresh a view's rows come from, and deletes the view's refresh requests from an earlier release.
 CREATE OR REPLACE FUNCTION pgaa.note_view_version(noted oid, id uuid, name text, refreshed_at timestamptz, node uuid) RETURNS void
     LANGUAGE sql AS $function$
 DELETE FROM pgaa.view_refresh AS r WHERE r.relation = noted;
@@ -53,8 +53,8 @@ INSERT INTO pgaa.view_version AS v VALUES (noted, id, name, refreshed_at, node)
    SET id = excluded.id, name = excluded.name, refreshed_at = excluded.refreshed_at, node = excluded.node, problem = NULL
 $function$;
 
--- After a statement has created or refreshed a view, and still has its lock. The new version is later than the one that it
--- replaces, whatever the clocks say.
+-- Sends a view's rows. Call it while the statement that has created or refreshed the view still holds its lock. The new version is later
+-- than the one that it replaces, whatever the clocks say.
 CREATE OR REPLACE FUNCTION pgaa.send_view(sent oid, is_new boolean) RETURNS void LANGUAGE plpgsql AS $function$
 DECLARE
     known pgaa.view_version := (SELECT v FROM pgaa.view_version AS v WHERE v.relation = sent);
@@ -72,7 +72,7 @@ BEGIN
 END
 $function$;
 
--- The view that a refresh is for. Its author may have missed a rename, or a drop after which another view has got the name.
+-- The view that a refresh is for. The refresh's author may have missed a rename, or a drop after which another view has got the name.
 CREATE OR REPLACE FUNCTION pgaa.refreshed_view(change pgaa.view_change) RETURNS oid LANGUAGE sql STABLE AS $function$
 SELECT c.oid
   FROM pg_catalog.pg_class AS c
@@ -95,7 +95,7 @@ BEGIN
 END
 $function$;
 
--- Returns the view that takes a refresh; NULL if it is dropped, or has a later one.
+-- Returns the view to which a refresh is applied; NULL if the view was dropped, or already has a later refresh.
 CREATE OR REPLACE FUNCTION pgaa.admit_refresh(change pgaa.view_change) RETURNS oid LANGUAGE plpgsql AS $function$
 DECLARE
     target oid := pgaa.refreshed_view(change);

@@ -16,7 +16,7 @@ CREATE OR REPLACE FUNCTION pgaa.schema_version() RETURNS text LANGUAGE plpgsql A
 CREATE OR REPLACE FUNCTION pgaa.locked_row(relation oid, wanted jsonb) RETURNS jsonb LANGUAGE sql
     RETURN pg_catalog.jsonb_object(pgaa.lock_row(relation, pgaa.row_text(wanted)));
 
--- The module asks it before it logs the changes of a table.
+-- Do the changes of this table go into the undo log? The module calls this before it logs them.
 CREATE OR REPLACE FUNCTION pgaa.has_undo_log(relation oid) RETURNS boolean
     LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -24,7 +24,7 @@ BEGIN
 END
 $function$;
 
--- The entries of a commit's undo log (agent/module/src/session/home/undo_log.rs). A TRUNCATE has the rows that it has removed.
+-- The entries of a commit's undo log (agent/module/src/session/home/undo_log.rs). For a TRUNCATE, `truncated` has the removed rows.
 CREATE OR REPLACE FUNCTION pgaa.logged_changes(logged pgaa.undo_log)
     RETURNS TABLE (place int8, relation text, old_row jsonb, new_row jsonb, truncated jsonb) LANGUAGE sql IMMUTABLE AS $function$
 SELECT e.place, e.entry ->> 0, nullif(e.entry -> 1, 'null'), nullif(e.entry -> 2, 'null'), e.entry -> 3
@@ -75,7 +75,7 @@ BEGIN
 END
 $function$;
 
--- As pgaa.place_row(), but it adds to counters whatever they are now.
+-- As pgaa.place_row(), but a counter's difference is added to its current value, whatever that is.
 CREATE OR REPLACE FUNCTION pgaa.write_change(target oid, old_row jsonb, new_row jsonb, not_after timestamptz) RETURNS void
     LANGUAGE plpgsql AS $function$
 DECLARE
@@ -130,8 +130,8 @@ BEGIN
 END
 $function$;
 
--- The module calls the next two for a late commit that arrives: this one for each change. An empty array stands for no row, and an empty
--- name for a logical message.
+-- The module calls the next two functions when a late commit arrives, and this one for each of its changes. An empty array stands for no
+-- row, and an empty name for a logical message.
 CREATE OR REPLACE FUNCTION pgaa.save_change(term int8, ticket int8, place int8, name text, version text, old_text text[], new_text text[])
     RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -141,7 +141,7 @@ BEGIN
 END
 $function$;
 
--- A relay that has saved the commit has sent this row.
+-- Records a late commit. The row may already exist, because a relay that has saved the commit sends it too.
 CREATE OR REPLACE FUNCTION pgaa.save_commit(term int8, ticket int8) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
     INSERT INTO pgaa.late_commit VALUES (pgaa.late_commit_id(term, ticket), term, ticket) ON CONFLICT DO NOTHING;

@@ -1,4 +1,4 @@
--- A replay fires no trigger of a foreign key, so it checks the keys itself. docs/design/late-commits.md
+-- A replay fires no foreign key triggers, so it checks the foreign keys itself. docs/design/late-commits.md
 
 -- Does a side of a foreign key have a row with these values? Its owner asks.
 CREATE OR REPLACE FUNCTION pgaa.has_key_values(relation oid, columns int2[], operators oid[], key text[], locking text) RETURNS boolean

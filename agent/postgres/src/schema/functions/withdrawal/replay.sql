@@ -1,10 +1,11 @@
 -- The current home replays each late commit as its own write, or withdraws it. docs/design/late-commits.md
 
--- The module replaces this body. It makes the transaction one of this home, and returns false unless this server is that home. For a home
--- that has no lease any more, that is the server which runs scheduled jobs.
+-- The module replaces this body. It makes the transaction a write of this home, and returns false unless this server is that home. If the
+-- home no longer has a lease, the server that runs scheduled jobs counts as the home.
 CREATE OR REPLACE FUNCTION pgaa.admit_replay(home int8) RETURNS boolean LANGUAGE plpgsql STRICT AS 'BEGIN RETURN false; END';
 
--- Stands for a row, or without a row for its table. NULL if the change only adds to counters, because that commutes with all others.
+-- A digest that identifies a row, or its table if `fields` is NULL. It is NULL if the change only adds to counters, because such a change
+-- commutes with all others.
 CREATE OR REPLACE FUNCTION pgaa.row_digest(saved pgaa.saved_change, fields jsonb) RETURNS uuid LANGUAGE plpgsql STABLE AS $function$
 DECLARE
     target oid := pg_catalog.to_regclass(pgaa.present_name(saved.relation));
@@ -15,7 +16,7 @@ BEGIN
 END
 $function$;
 
--- The first change of a row that a withdrawn commit has written before, or of a table that it has truncated.
+-- Finds the commit's first change that depends on a withdrawn commit, which has written the same row or truncated its table.
 CREATE OR REPLACE FUNCTION pgaa.find_dependent_change(late pgaa.late_commit, OUT relation text, OUT fields jsonb, OUT reason text)
     LANGUAGE plpgsql AS $function$
 BEGIN
@@ -34,7 +35,7 @@ BEGIN
 END
 $function$;
 
--- The first row that isn't as the commit has found it. Locks all that are.
+-- Finds the first row that no longer has the old values that the commit saw. Locks the rows that still have them.
 CREATE OR REPLACE FUNCTION pgaa.find_changed_row(logged pgaa.undo_log, OUT relation text, OUT fields jsonb, OUT reason text)
     LANGUAGE plpgsql AS $function$
 DECLARE
@@ -81,8 +82,9 @@ BEGIN
 END
 $function$;
 
--- Records the incident of a commit with all its changes. Its client had to expect a rollback unless it got an answer, so only then must a
--- person decide. It has got none if it waited for more copies than the later elections lacked servers: they would have found a copy.
+-- Records the incident of a withdrawn commit, with all its changes. A person must decide it only if the commit may have been acknowledged,
+-- because otherwise the client had to expect a rollback. It can't have been acknowledged if it waited for more copies than any later
+-- election lacked servers: that election would have found a copy.
 CREATE OR REPLACE FUNCTION pgaa.withdraw_commit(logged pgaa.undo_log, relation_name text, fields jsonb, reason text) RETURNS void
     LANGUAGE plpgsql AS $function$
 DECLARE
@@ -116,13 +118,14 @@ BEGIN
 END
 $function$;
 
--- Returns whether it has withdrawn the commit instead. It gives way before a deadlock with an application is detected.
+-- Replays a commit, or withdraws it and returns true. The lock timeout expires before a deadlock with an application is detected.
 CREATE OR REPLACE FUNCTION pgaa.replay_commit(late pgaa.late_commit) RETURNS boolean LANGUAGE plpgsql SET lock_timeout = '400ms' AS $function$
 DECLARE
     logged pgaa.undo_log := (SELECT u FROM pgaa.undo_log AS u WHERE (u.term, u.ticket) = (late.term, late.ticket));
     obstacle record := pgaa.find_dependent_change(late);
 BEGIN
-    -- This is an earlier home's replay. The commits in it were pending again, and some that it had withdrawn may have stayed.
+    -- This late commit is itself a replay by an earlier home. Its undo made the commits in it pending again, and some that it had withdrawn
+    -- may have been kept since. Their incidents are closed.
     IF EXISTS (SELECT FROM pgaa.saved_change AS s WHERE s.late_commit = late.id AND s.relation = 'pgaa.late_outcome') THEN
         INSERT INTO pgaa.incident_decision (id, decision)
         SELECT i.id, 'repeated'
@@ -154,8 +157,8 @@ BEGIN
 END
 $function$;
 
--- Replays the first pending commits of a home, if this server is that home. Returns whether there were any. It holds the locks of
--- applications' rows, so it ends soon. The session must fire only the triggers that an apply worker does.
+-- Replays the first pending commits of a home, if this server is that home. Returns whether there were any. It locks applications' rows, so
+-- it stops after a short time. The session must fire only the triggers that an apply worker does.
 CREATE OR REPLACE FUNCTION pgaa.replay_late_commits(wanted int8) RETURNS boolean
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE

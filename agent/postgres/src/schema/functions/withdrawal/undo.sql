@@ -1,7 +1,7 @@
 -- Each node makes its rows follow the history of the latest term. docs/design/late-commits.md
 
 -- Inverts a change that has left `new_row`, which has at least the key. Returns the row that an insert has written.
--- Another role may have written the row since. It then stays, as it does on the nodes that never had the commit.
+-- If another role has written the row since, the row stays as it is, as on the nodes that never had the commit.
 CREATE OR REPLACE FUNCTION pgaa.invert_change(target oid, old_row jsonb, new_row jsonb) RETURNS jsonb LANGUAGE plpgsql AS $function$
 DECLARE
     -- Any time but infinity queues the row for the row check. A concurrent change may have lost against the commit here.
@@ -12,7 +12,7 @@ BEGIN
     IF old_row IS NULL THEN
         met := pgaa.locked_row(target, new_row);
         counters := pgaa.counters_in(target, met, new_row);
-        -- Other sites have added to the row.
+        -- Other sites have added to the row's counters, so subtract this insert's amounts instead of deleting the row.
         IF counters <> '{}' AND pgaa.pick_columns(met, counters) <> pgaa.pick_columns(new_row, counters) THEN
             old_row := pgaa.without_counts(target, new_row, counters);
         END IF;
@@ -64,8 +64,8 @@ BEGIN
 END
 $function$;
 
--- Undoes the commits that a term's history excludes, the last one first. Then applies the saved ones that it includes: this node had
--- followed a term of which that one's winner knew nothing.
+-- Undoes the commits that a term's history excludes, the last one first. Then applies the saved commits that the history includes. Those
+-- exist if this node had followed a term that the winner of `latest` didn't know.
 CREATE OR REPLACE FUNCTION pgaa.follow_history(latest pgaa.term) RETURNS void LANGUAGE plpgsql AS $function$
 DECLARE
     logged pgaa.undo_log;
@@ -95,7 +95,7 @@ BEGIN
         DELETE FROM pgaa.saved_change AS s WHERE s.late_commit = restored;
         DELETE FROM pgaa.late_commit AS c WHERE c.id = restored;
     END LOOP;
-    -- Changes of tables without a key may have looked for the rows that are back now.
+    -- Retry the unapplied changes of tables without a key: the undo may have restored the rows that they didn't find.
     FOR missed IN SELECT u.ctid, u.old_row, u.new_row, pg_catalog.to_regclass(pgaa.present_name(u.relation)) AS target
                     FROM pgaa.unapplied_change AS u WHERE has_undone ORDER BY u.arrived_at, u.ctid LOOP
         CONTINUE WHEN missed.target IS NULL;
@@ -113,7 +113,7 @@ EXCEPTION WHEN OTHERS OR assert_failure THEN
 END
 $function$;
 
--- The trigger of pgaa.term. Each node follows the term by itself, so nothing of that is relayed.
+-- The trigger of pgaa.term. Each node follows the term's history by itself, so the resulting changes aren't relayed.
 CREATE OR REPLACE FUNCTION pgaa.receive_term() RETURNS trigger LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
     -- A join copies the table.
