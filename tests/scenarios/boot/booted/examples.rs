@@ -147,11 +147,17 @@ const POOLER_UNIT: &str = "etc/systemd/system/pgbouncer.service.d/recent.conf";
 const RECENT_COMMAND: &str =
     "[Service]\nExecStart=\nExecStart=/usr/local/sbin/pgbouncer /etc/pgbouncer/pgbouncer.ini\n";
 
-/// Boots a machine with a load balancer's user-data. Its packages come from a repository on its own disk. Its PgBouncer is that of
-/// Debian 13, which the manual asks for.
+/// Boots one more machine, with a load balancer's user-data.
 pub fn add_balancer(yard: &mut Yard, user_data: &str) -> Result<()> {
+    yard.add_bare(user_data)?;
+    boot_balancer(yard, yard.machines().len() - 1)
+}
+
+/// Boots that machine as a load balancer. Its packages come from a repository on its own disk. Its PgBouncer is that of Debian 13, which
+/// the manual asks for.
+pub fn boot_balancer(yard: &Yard, number: usize) -> Result<()> {
     let packages = script(".ci/image-packages", &PROXY_PACKAGES)?;
-    let proxy = yard.add_bare(user_data)?;
+    let proxy = &yard.machines()[number];
     let mut index = String::new();
     for (number, entry) in fs::read_dir(packages)?.enumerate() {
         let path = entry?.path();
@@ -175,7 +181,6 @@ pub fn add_balancer(yard: &mut Yard, user_data: &str) -> Result<()> {
     proxy.place(&Pooler::Recent.directory().join("pgbouncer"), RECENT_POOLER)?;
     proxy.write(POOLER_UNIT, RECENT_COMMAND)?;
     proxy.switch_on()?;
-    let proxy = yard.machines().last().context("no machine")?;
     yard.eventually(seconds(180), "the load balancer has booted", || {
         is_sound(proxy)
     })

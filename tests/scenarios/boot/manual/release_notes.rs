@@ -3,7 +3,7 @@
 use super::page::{Section, follow};
 use super::production::{pooler_entrance, reboot_under_load, start_tenant, through};
 use super::{MESH_MAX, PASSWORD, application, await_no_problems, password_of};
-use crate::booted::examples::add_balancer;
+use crate::booted::examples::{add_balancer, boot_balancer};
 use crate::image::package;
 use crate::machine::Machine;
 use crate::seconds;
@@ -46,6 +46,19 @@ fn boot_release(yard: &mut Yard, release: &str) -> Result<()> {
     let name = next.file_name().context("the package has no name")?;
     let put = |it: &Machine| it.put(&next, &format!("root/{}", name.display()));
     yard.machines().iter().try_for_each(put)
+}
+
+fn print_balancer(yard: &Yard, site: &str) -> Result<String> {
+    Ok(yard.machines()[0].run("pgaa-agent", &["balancer", "--site", site])? + "\n")
+}
+
+/// The load balancers boot again, from what the upgraded mesh prints.
+fn replace_balancers(yard: &mut Yard) -> Result<()> {
+    for (number, site) in (3..).zip(SITES) {
+        yard.replace_bare(number, &print_balancer(yard, site)?)?;
+        boot_balancer(yard, number)?;
+    }
+    under_load(yard, || Ok(()))
 }
 
 fn await_local_writes(yard: &Yard, applications: &[Tenant; 2]) -> Result<()> {
@@ -97,10 +110,9 @@ fn two_sites_of_the_newest_release_upgrade_under_load_and_adopt_site_roles() -> 
     play_with(0, String::new(), |yard| {
         boot_release(yard, release::newest()?)?;
         for site in SITES {
-            let printed = yard.machines()[0].run("pgaa-agent", &["balancer", "--site", site])?;
-            add_balancer(yard, &(printed + "\n"))?;
+            add_balancer(yard, &print_balancer(yard, site)?)?;
         }
-        let [fra, ams, witness, in_fra, in_ams] = yard.each()?;
+        let [fra, ams, witness, in_fra, _] = yard.each()?;
         yard.eventually(seconds(60), "the tables are created", || {
             through(in_fra, tenants::SCHEMA).map(drop)
         })?;
@@ -115,8 +127,10 @@ fn two_sites_of_the_newest_release_upgrade_under_load_and_adopt_site_roles() -> 
         }
         under_load(yard, || follow(fra, &restart))?;
         is_upgraded(yard, &[fra, ams])?;
+        replace_balancers(yard)?;
         passes_the_judge_of_the_locks(yard, &restart)?;
         adopt_site_roles(yard)?;
+        let [fra, ams, _, in_fra, in_ams] = yard.each()?;
         reboot_under_load(yard, [fra, ams], [in_fra, in_ams])
     })
 }
