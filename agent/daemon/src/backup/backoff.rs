@@ -108,6 +108,12 @@ impl Backoff {
         self.backup.retry_now();
     }
 
+    /// The stanza exists, so an earlier failure to create it must not be reported as the cause of the next outage.
+    pub fn note_backup_taken(&mut self, kind: BackupKind) {
+        self.requested = self.requested.filter(|asked| *asked > kind);
+        self.prepare = Attempt::default();
+    }
+
     /// The server archives by itself: says whether it was known not to.
     pub fn note_archiving_resumed(&mut self) -> bool {
         self.push.problem.take().is_some()
@@ -160,6 +166,17 @@ mod tests {
         assert_eq!(pace.backup_problem(), Some("full"));
         assert!(pace.of_job(&backup).note_success(at(111), Duration::ZERO));
         assert_eq!(pace.backup_problem(), None);
+    }
+
+    #[test]
+    fn a_backup_clears_the_failure_to_create_its_stanza() {
+        let mut pace = Backoff::default();
+        pace.request_backup(BackupKind::Incremental);
+        pace.prepare
+            .note_failure(at(100), "403".to_owned(), AGAIN_MAX);
+        assert_eq!(pace.archive_problem(), Some("403"));
+        pace.note_backup_taken(BackupKind::Incremental);
+        assert_eq!((pace.archive_problem(), pace.requested), (None, None));
     }
 
     #[test]

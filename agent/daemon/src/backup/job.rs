@@ -383,7 +383,7 @@ impl BackupKeeper {
             BackupJob::Backup(kind) => {
                 self.store_location();
                 self.pace.window_due = Some(now.mono.plus(WINDOW_DELAY));
-                self.pace.requested = self.pace.requested.filter(|asked| asked > kind);
+                self.pace.note_backup_taken(*kind);
                 let text = format!("a {} backup was taken", kind.label());
                 self.node.record_event(EventKind::BackupTaken, text);
             }
