@@ -148,16 +148,6 @@ fn plan_existing_subscription(
         .or_else(undecided)
         .or_else(relayed)
     {
-        // pglogical can take three minutes to replace a worker, and other streams wait for this spool.
-        let drains =
-            facts.enabled && spools::must_drain(view, provider, facts) && undecided().is_none();
-        if drains && outage_reason(view, name).is_some() {
-            return plan.actions.push(Action::KickSubscription {
-                provider,
-                subscription: name.to_owned(),
-                reason: "its spool has no worker",
-            });
-        }
         let reason = format!("{}: {reason}", record.name);
         return spools::disable_when_drained(view, plan, provider, (name, facts), reason);
     }
@@ -190,10 +180,10 @@ fn plan_existing_subscription(
         }
         return;
     }
-    let (receiver, subscription) = (facts.order.receiver, name.to_owned());
     if reach_of(view.inputs, provider) != Reach::Up {
-        return;
+        return spools::restart_replay(view, plan, provider, (name, facts));
     }
+    let (receiver, subscription) = (facts.order.receiver, name.to_owned());
     let silence = silence_reason(view, provider, name, facts);
     if let Some(reason) = silence.filter(|_| receiver.runs && receiver.has_backlog) {
         plan.actions.push(Action::ReconnectReceiver {
@@ -249,7 +239,7 @@ fn silence_reason(
 }
 
 /// Why an enabled subscription should get a worker now, if it should.
-fn outage_reason(view: &View<'_>, name: &str) -> Option<&'static str> {
+pub(super) fn outage_reason(view: &View<'_>, name: &str) -> Option<&'static str> {
     let Inputs { now, memory, .. } = *view.inputs;
     let (down_since, kicked) = (memory.down_since.get(name)?, memory.kicked.get(name));
     if now.since(*down_since) < DOWN_BEFORE_KICK {

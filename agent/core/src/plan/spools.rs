@@ -1,6 +1,7 @@
 //! Reports changes that are received but not applied. A spool may have the only copy of a commit, so its subscription
 //! runs until it is drained.
 
+use super::edges::outage_reason;
 use super::history::distrust_reason;
 use super::relays::Inbound;
 use super::{HEARTBEAT_FRESH, Plan, View};
@@ -58,7 +59,24 @@ pub(super) fn disable_when_drained(
             provider,
             subscription,
         }),
-        _ => {}
+        (true, true) => restart_replay(view, plan, provider, (name, facts)),
+        (false, _) => {}
+    }
+}
+
+/// Replaces a failed worker whose provider sends nothing more. pglogical can take three minutes for that, and other streams wait for this spool.
+pub(super) fn restart_replay(
+    view: &View<'_>,
+    plan: &mut Plan,
+    provider: NodeId,
+    (name, facts): (&str, &SubscriptionFacts),
+) {
+    if must_drain(view, provider, facts) && outage_reason(view, name).is_some() {
+        plan.actions.push(Action::KickSubscription {
+            provider,
+            subscription: name.to_owned(),
+            reason: "its spool has no worker",
+        });
     }
 }
 

@@ -90,6 +90,36 @@ fn the_resynchronisation_of_its_holder_drops_nothing() -> Result<()> {
     })
 }
 
+/// pglogical alone can take three minutes for each attempt.
+#[test]
+fn a_worker_that_fails_is_replaced_while_its_author_is_down_or_removed() -> Result<()> {
+    play_with(STORED, |cluster, [a, b, c]| {
+        let locks = block_workers(a, &[b, c])?;
+        let expected = fill(a, 9, 1)?;
+        destroy(cluster, a)?;
+        let waiting =
+            "select pid from pg_locks where relation = 'public.blocker'::regclass and not granted";
+        let cancel_worker = || {
+            let cancelled = b.sql(waiting)?;
+            b.sql(&format!("select pg_cancel_backend({cancelled})"))?;
+            cluster.eventually(seconds(20), "another worker waits", |_| {
+                let worker = b.sql(waiting)?;
+                ensure!(!worker.is_empty() && worker != cancelled);
+                Ok(())
+            })
+        };
+        await_finding(cluster, b, "peer_unreachable", "a does not answer")?;
+        // The module itself retries the first three failures.
+        (0..4).try_for_each(|_| cancel_worker().map(drop))?;
+        cluster.eventually(RECOVERY_MAX, "a is removed", |_| {
+            c.order(&["node", "remove", "a"]).map(drop)
+        })?;
+        cancel_worker()?;
+        drop(locks);
+        await_answer(cluster, &[b, c], COUNT, &expected)
+    })
+}
+
 #[test]
 fn a_provider_restarts_while_its_changes_wait() -> Result<()> {
     play_with(STORED, |cluster, [a, b]| {

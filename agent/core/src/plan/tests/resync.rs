@@ -89,7 +89,7 @@ fn a_gap_is_not_lost_while_the_relay_applies_a_transaction() {
 }
 
 #[test]
-fn a_relayed_author_whose_spool_has_no_worker_gets_one() {
+fn a_relayed_or_unreachable_author_whose_spool_has_no_worker_gets_one() {
     let mut world = World::converged();
     let name = |n| subscription_name((node(1), epoch(1)), (node(n), epoch(n)));
     let is_kicked = |world: &World| {
@@ -102,6 +102,11 @@ fn a_relayed_author_whose_spool_has_no_worker_gets_one() {
     assert!(!is_kicked(&world));
     world.subscription_mut(2).order.receiver.has_backlog = true;
     assert!(is_kicked(&world));
+    world.subscription_mut(2).order.route = Route::Direct;
+    world.observed.peers.insert(node(2), Reach::Down);
+    assert!(is_kicked(&world));
+    world.subscription_mut(2).order.receiver.has_backlog = false;
+    assert!(!is_kicked(&world));
 }
 
 /// The next record of this node after `previous`, written at the same time.
