@@ -14,7 +14,7 @@ pub use history::History;
 
 use super::readiness::LOOP_AGE_MAX;
 use jiff::tz::TimeZone;
-use maud::{DOCTYPE, Markup, html};
+use maud::{DOCTYPE, Html, html};
 use pgaa_base::events::Event;
 use pgaa_base::words;
 use pgaa_core::finding::Health;
@@ -53,7 +53,7 @@ impl Tone {
         }
     }
 
-    fn badge(self, word: &str) -> Markup {
+    fn badge(self, word: &str) -> Html {
         html! { span class={ "badge " (self.class()) } { span aria-hidden="true" { (self.sign()) " " } (word) } }
     }
 }
@@ -115,7 +115,7 @@ pub fn render_page(
     page.into_string()
 }
 
-fn render_summary(report: &StatusReport) -> Markup {
+fn render_summary(report: &StatusReport) -> Html {
     let answered = &report.answered_by;
     html! {
         p .faint {

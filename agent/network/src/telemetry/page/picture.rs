@@ -2,7 +2,7 @@
 
 use super::Tone;
 use super::sections::{edge_state, member_state};
-use maud::{Markup, html};
+use maud::{Html, html};
 use pgaa_core::status::{EdgeRow, MemberReport, StatusReport};
 use std::f64::consts::{FRAC_PI_2, TAU};
 use std::fmt;
@@ -42,7 +42,7 @@ impl fmt::Display for Point {
 /// A member, and its angle on the ring.
 type Placed<'a> = (&'a MemberReport, f64);
 
-pub(super) fn draw_mesh(report: &StatusReport) -> Markup {
+pub(super) fn draw_mesh(report: &StatusReport) -> Html {
     let mut members: Vec<&MemberReport> = report.members.iter().collect();
     members.sort_by_key(|member| &member.site);
     let step = TAU / members.len().max(1) as f64;
@@ -85,7 +85,7 @@ fn shortened_name(name: &str) -> String {
 }
 
 /// The background of the nodes of one site.
-fn draw_band(site: &[Placed<'_>], step: f64) -> Markup {
+fn draw_band(site: &[Placed<'_>], step: f64) -> Html {
     let first = site[0].1;
     let span = step * (site.len() - 1) as f64;
     let (start, middle, end) = (
@@ -96,13 +96,13 @@ fn draw_band(site: &[Placed<'_>], step: f64) -> Markup {
     html! { path .site d=(format!("M{start}h0A{RING} {RING} 0 0 1 {middle}A{RING} {RING} 0 0 1 {end}")) {} }
 }
 
-fn site_name(site: &[Placed<'_>]) -> Markup {
+fn site_name(site: &[Placed<'_>]) -> Html {
     let middle = f64::midpoint(site[0].1, site[site.len() - 1].1);
     let at = Point::polar(middle, RING - 52.0);
     html! { text .site-name transform={ "translate(" (at.to_string()) ")" } { (shortened_name(&site[0].0.site)) } }
 }
 
-fn draw_arrow(edge: &EdgeRow, ring: &[Placed<'_>]) -> Option<Markup> {
+fn draw_arrow(edge: &EdgeRow, ring: &[Placed<'_>]) -> Option<Html> {
     let find = |node| ring.iter().find(|(member, _)| member.node == node);
     let ((provider, from), (subscriber, to)) = (find(edge.provider)?, find(edge.subscriber)?);
     let (from, to) = (Point::polar(*from, RING), Point::polar(*to, RING));
@@ -133,7 +133,7 @@ fn draw_arrow(edge: &EdgeRow, ring: &[Placed<'_>]) -> Option<Markup> {
     })
 }
 
-fn draw_node((member, angle): Placed<'_>, is_home: bool, names_site: bool) -> Markup {
+fn draw_node((member, angle): Placed<'_>, is_home: bool, names_site: bool) -> Html {
     let (tone, state) = member_state(member);
     let anchor = match angle.cos() {
         cos if cos > 0.1 => "start",

@@ -1,7 +1,7 @@
 //! The plots of the last hour.
 
 use super::history::{BUCKETS, Bucket, History};
-use maud::{Markup, html};
+use maud::{Html, html};
 use pgaa_base::words;
 use std::fmt::Write;
 
@@ -62,7 +62,7 @@ impl Axes {
         path
     }
 
-    fn frame(&self, title: &str, label: impl Fn(u64) -> String, curves: &Markup) -> Markup {
+    fn frame(&self, title: &str, label: impl Fn(u64) -> String, curves: &Html) -> Html {
         html! {
             svg .plot viewBox="0 0 424 142" role="img" aria-label=(title) {
                 @for value in [0, self.top / 2, self.top] {
@@ -78,7 +78,7 @@ impl Axes {
     }
 }
 
-pub(super) fn last_hour(history: &History) -> Markup {
+pub(super) fn last_hour(history: &History) -> Html {
     let lag = Axes::new(history, |bucket| bucket.slowest_ms, 10);
     let lines = html! {
         path .median d=(lag.line(history, |bucket| bucket.median_ms)) {}

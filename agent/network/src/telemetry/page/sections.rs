@@ -1,7 +1,7 @@
 //! The page's lists and tables.
 
 use super::{Tone, public, utc_time};
-use maud::{Markup, html};
+use maud::{Html, html};
 use pgaa_base::events::{Event, EventKind, Severity};
 use pgaa_base::words;
 use pgaa_core::cluster::reachability::Reach;
@@ -59,7 +59,7 @@ fn name_of(report: &StatusReport, node: NodeId) -> &str {
         .map_or("", |member| &member.name)
 }
 
-pub(super) fn render_warnings(report: &StatusReport) -> Markup {
+pub(super) fn render_warnings(report: &StatusReport) -> Html {
     let own = report
         .findings
         .iter()
@@ -92,7 +92,7 @@ pub(super) fn render_warnings(report: &StatusReport) -> Markup {
     }
 }
 
-pub(super) fn render_nodes(report: &StatusReport) -> Markup {
+pub(super) fn render_nodes(report: &StatusReport) -> Html {
     html! {
         section .wide { h2 { "Nodes" } div #nodes .scroll tabindex="0" { table {
             thead { tr { @for title in ["node", "state", "site", "writes", "clock", "against this clock", "PostgreSQL", "reported"] { th { (title) } } } }
@@ -101,7 +101,7 @@ pub(super) fn render_nodes(report: &StatusReport) -> Markup {
     }
 }
 
-fn node_row(report: &StatusReport, member: &MemberReport) -> Markup {
+fn node_row(report: &StatusReport, member: &MemberReport) -> Html {
     let (tone, state) = member_state(member);
     let progress = report.node.progress.as_ref().filter(|_| member.local);
     let percent = progress
@@ -138,7 +138,7 @@ fn node_row(report: &StatusReport, member: &MemberReport) -> Markup {
     }
 }
 
-pub(super) fn render_lag(report: &StatusReport) -> Markup {
+pub(super) fn render_lag(report: &StatusReport) -> Html {
     let edges: BTreeMap<_, _> = report
         .edges
         .iter()
@@ -164,7 +164,7 @@ pub(super) fn render_lag(report: &StatusReport) -> Markup {
     }
 }
 
-pub(super) fn render_retained(report: &StatusReport) -> Markup {
+pub(super) fn render_retained(report: &StatusReport) -> Html {
     let slots = report
         .edges
         .iter()
@@ -186,7 +186,7 @@ pub(super) fn render_retained(report: &StatusReport) -> Markup {
     }
 }
 
-pub(super) fn render_backups(report: &StatusReport) -> Markup {
+pub(super) fn render_backups(report: &StatusReport) -> Html {
     html! {
         section .wide[report.members.len() <= MATRIX_NARROW_MAX] {
             h2 { "What can be restored" }
@@ -209,7 +209,7 @@ pub(super) fn render_backups(report: &StatusReport) -> Markup {
     }
 }
 
-pub(super) fn render_events(events: &[Event]) -> Markup {
+pub(super) fn render_events(events: &[Event]) -> Html {
     let is_shown = |event: &&Event| {
         event.severity != Severity::Info || event.kind != EventKind::Acted.to_string()
     };
