@@ -84,6 +84,12 @@ BEGIN
             USING ERRCODE = 'feature_not_supported', HINT = 'Run pg_repack as a superuser, and without PGAPPNAME.';
     ELSIF pg_catalog.starts_with(altered.relname, 'table_') AND NOT altered.relhastriggers THEN
         PERFORM pgaa.keep_row_times(altered.oid, pg_catalog.split_part(altered.relname, '_', 2)::oid);
+    ELSIF pg_catalog.starts_with(altered.relname, 'log_') THEN
+        -- Its trigger also logs replicated rows, and those evaluate defaults with the rights of the original's owner.
+        EXECUTE (SELECT pg_catalog.format('GRANT USAGE ON SEQUENCE %s TO %I',
+                                          pg_catalog.pg_get_serial_sequence(altered.oid::regclass::text, 'id'),
+                                          pg_catalog.pg_get_userbyid(c.relowner))
+                   FROM pg_catalog.pg_class AS c WHERE c.oid = pg_catalog.split_part(altered.relname, '_', 2)::oid);
     END IF;
 END
 $function$;
