@@ -228,8 +228,13 @@ impl Network {
              type filter hook forward priority 0; policy accept;\n",
         );
         for (from, to) in cuts {
+            // Without ARP replies, the other direction of a one-way cut would fail within seconds too.
+            let is_one_way = !cuts.contains(&(to.clone(), from.clone()));
+            let packets = if is_one_way { "ether type != arp" } else { "" };
             let (from, to) = (cable(from), cable(to));
-            rules.push_str(&format!("  iifname \"{from}\" oifname \"{to}\" drop\n"));
+            rules.push_str(&format!(
+                "  iifname \"{from}\" oifname \"{to}\" {packets} drop\n"
+            ));
         }
         rules.push_str(" }\n}\n");
         nft(&self.switch(), &rules)

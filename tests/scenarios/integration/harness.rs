@@ -49,6 +49,9 @@ fn lines_are_cut(cluster: &Cluster, a: &Node, b: &Node) -> Result<()> {
     a.reaches(b)?;
     b.reaches(a)?;
     cluster.net.cut_one_way("a", "b")?;
+    // As after a long cut.
+    let namespace = cluster.net.namespace(b.name());
+    call("ip", &["-n", &namespace, "neighbour", "flush", "all"])?;
     // TCP needs both directions; the other one is seen by a datagram.
     ensure!(
         b.reaches(a).is_err(),
