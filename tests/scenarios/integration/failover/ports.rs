@@ -128,6 +128,7 @@ fn compare_ports(pooler: Pooler) -> Result<()> {
         let set = |setting: String| first.order(&["config", "set", &setting]);
         let report = ("report:other", "sslmode=require");
 
+        set(format!("postgres.clients={}/32", host.address()))?;
         expect(insider, LOGIN, [false; 4])?;
         set(format!("postgres.clients+={}/32", insider.address()))?;
         set(format!(
