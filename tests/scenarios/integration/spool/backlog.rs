@@ -109,7 +109,7 @@ fn a_worker_that_fails_is_replaced_while_its_author_is_down_or_removed() -> Resu
             })
         };
         await_finding(cluster, b, "peer_unreachable", "a does not answer")?;
-        // The module itself retries the first three failures.
+        // pglogical often replaces a cancelled worker at once, so one attempt would show little.
         (0..4).try_for_each(|_| cancel_worker().map(drop))?;
         cluster.eventually(RECOVERY_MAX, "a is removed", |_| {
             c.order(&["node", "remove", "a"]).map(drop)
