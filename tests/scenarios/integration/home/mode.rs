@@ -1,9 +1,9 @@
 //! `[writes]` changes while applications write, and while members are cut off or behind.
 
 use super::{await_home, others, play_with};
-use crate::RECOVERY_MAX;
+use crate::{RECOVERY_MAX, seconds};
 use anyhow::{Context, Result, bail, ensure};
-use pgaa_harness::answers::await_answer;
+use pgaa_harness::answers::{await_admin_answer, await_answer};
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::node::Node;
 use pgaa_harness::session::{Session, sqlstate};
@@ -253,6 +253,8 @@ fn a_majority_returns_to_any_when_the_lease_of_a_home_that_is_cut_off_has_ended(
         let home = await_home(cluster, members)?;
         create_tables(cluster, home, members)?;
         let rest = others(members, home);
+        let has_lease_ended = "select (select max(term) from pgaa.schema_term) >= (select max(term) from pgaa.schema_change)";
+        await_admin_answer(cluster, &rest, has_lease_ended, "t")?;
         // Their last grants let the home go on for some seconds.
         rest.iter().try_for_each(|it| it.stop_agent())?;
         cluster.net.isolate(home.name())?;
@@ -270,6 +272,32 @@ fn a_majority_returns_to_any_when_the_lease_of_a_home_that_is_cut_off_has_ended(
         await_writable(cluster, members)?;
         home.application_sql(ORDER)?;
         await_books(cluster, members, 53)
+    })
+}
+
+/// The others' agents restart for the new setting, and so forget which of the home's schema changes was the last.
+#[test]
+fn status_names_the_remedy_if_the_home_was_cut_off_with_the_schema_lease() -> Result<()> {
+    play_with(ONE_WRITER, |cluster, members, _| {
+        let home = await_home(cluster, members)?;
+        let migration = Session::open(home)?;
+        migration.query("begin; create function unfinished() returns int return 1")?;
+        create_tables(cluster, home, members)?;
+        let rest = others(members, home);
+        cluster.net.isolate(home.name())?;
+        restart_with(cluster, &rest, "")?;
+        let names_remedy = |it: &&&Node| it.tells("write_mode_differs", "allow-without").is_ok();
+        let divider = || rest.iter().find(names_remedy).context("no node names it");
+        cluster.eventually(RECOVERY_MAX * 2, "status names the remedy", |_| {
+            divider().map(drop)
+        })?;
+        // The reason outlasts the start of the next attempt.
+        thread::sleep(seconds(3));
+        divider()?.order(&["schema", "allow-without", home.name()])?;
+        await_writable(cluster, &rest)?;
+        rest.iter()
+            .try_for_each(|it| it.application_sql(ORDER).map(drop))?;
+        await_books(cluster, &rest, 2)
     })
 }
 

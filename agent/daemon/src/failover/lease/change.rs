@@ -114,11 +114,17 @@ async fn take_own_ranges(node: &FailoverContext, release: &Release) -> anyhow::R
     let home = &node.postgres.home;
     let _suspended = node.postgres.copier.suspend_schema_observation();
     if release.divider == Some(node.id()) && !home.has_divided_sequences().await? {
-        let why = "it gives each node its own range of the sequences".to_owned();
-        node.home_lease.update_change(|it| it.why = why);
+        let step = "it gives each node its own range of the sequences";
+        // The error of an earlier attempt stays in `status`, because it names what the step waits for.
+        node.home_lease.update_change(|it| {
+            if !it.why.starts_with(step) {
+                step.clone_into(&mut it.why);
+            }
+        });
         home.follow_sequences(&release.values, release.succession)
-            .await?;
-        home.divide_sequences().await?;
+            .await
+            .context(step)?;
+        home.divide_sequences().await.context(step)?;
     }
     let (why, began) = (
         "it has yet to get its own range of the sequences",
