@@ -1,5 +1,6 @@
 //! A consumer on any node gets each transactional logical message once, in its transaction.
 
+use crate::RECOVERY_MAX;
 use crate::keyless::await_ok;
 use crate::writes::play_with;
 use anyhow::Result;
@@ -42,7 +43,7 @@ fn messages_arrive_once_and_in_their_place_also_through_a_relay() -> Result<()> 
         a.application_sql(&emit("'relayed'"))?;
         await_admin_answer(cluster, &all, CONSUMED, &format!("{direct} relayed"))?;
         cluster.net.heal()?;
-        await_ok(cluster, &all)?;
+        cluster.await_assembly(RECOVERY_MAX)?;
         a.application_sql(&format!("delete from orders; {}", emit("'ultimate'")))?;
         await_admin_answer(
             cluster,
@@ -50,6 +51,10 @@ fn messages_arrive_once_and_in_their_place_also_through_a_relay() -> Result<()> 
             CONSUMED,
             &format!("{direct} relayed ultimate"),
         )?;
+        // `status` reports slots that nobody has advanced for a minute.
+        for node in all {
+            node.sql("select pg_drop_replication_slot(pgaa.own_name())")?;
+        }
         await_ok(cluster, &all)
     })
 }
