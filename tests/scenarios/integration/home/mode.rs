@@ -286,18 +286,19 @@ fn status_names_the_remedy_if_the_home_was_cut_off_with_the_schema_lease() -> Re
         let rest = others(members, home);
         cluster.net.isolate(home.name())?;
         restart_with(cluster, &rest, "")?;
-        let names_remedy = |it: &&&Node| it.tells("write_mode_differs", "allow-without").is_ok();
-        let divider = || rest.iter().find(names_remedy).context("no node names it");
-        cluster.eventually(RECOVERY_MAX * 2, "status names the remedy", |_| {
+        let is_stuck = |it: &&&Node| it.tells("write_mode_differs", "not done within").is_ok();
+        let divider = || rest.iter().find(is_stuck).context("no node says so");
+        cluster.eventually(RECOVERY_MAX * 2, "the division is stuck", |_| {
             divider().map(drop)
         })?;
         // The reason outlasts the start of the next attempt.
         thread::sleep(seconds(3));
+        await_refusal(cluster, divider()?, "schema_queued", "allow-without")?;
         divider()?.order(&["schema", "allow-without", home.name()])?;
         await_writable(cluster, &rest)?;
         rest.iter()
             .try_for_each(|it| it.application_sql(ORDER).map(drop))?;
-        await_books(cluster, &rest, 2)
+        await_answer(cluster, &rest, BOOKS, "2|2")
     })
 }
 

@@ -115,7 +115,7 @@ async fn take_own_ranges(node: &FailoverContext, release: &Release) -> anyhow::R
     let _suspended = node.postgres.copier.suspend_schema_observation();
     if release.divider == Some(node.id()) && !home.has_divided_sequences().await? {
         let step = "it gives each node its own range of the sequences";
-        // The error of an earlier attempt stays in `status`, because it names what the step waits for.
+        // The error of an earlier attempt stays in `status`, or a step that is stuck would look like one in progress.
         node.home_lease.update_change(|it| {
             if !it.why.starts_with(step) {
                 step.clone_into(&mut it.why);
