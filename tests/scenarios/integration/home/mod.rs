@@ -14,6 +14,7 @@ mod witness;
 
 use crate::{ASSEMBLY_MAX, RECOVERY_MAX};
 use anyhow::{Context, Result, ensure};
+use pgaa_core::failover::home_lease::SiteId;
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::command::call;
 use pgaa_harness::disk::SmallDisk;
@@ -80,6 +81,19 @@ pub fn await_home<'a>(cluster: &Cluster, nodes: &[&'a Node]) -> Result<&'a Node>
         Ok(())
     })?;
     found.get().context("no home")
+}
+
+/// Waits until the home of the mesh, or of this site, counts the vote of a node that has joined. Before that, no election can rely on it.
+pub fn await_vote_counted(cluster: &Cluster, node: &Node, site: Option<&str>) -> Result<()> {
+    let suffix = site.map_or_else(String::new, |it| format!(".{:016x}", SiteId::of(it).0));
+    let is_counted = |_: &Cluster| {
+        let vote = std::fs::read(node.file(&format!("state/home-vote{suffix}.json")))?;
+        ensure!(serde_json::from_slice::<serde_json::Value>(&vote)?["is_newcomer"] == false);
+        Ok(())
+    };
+    cluster
+        .eventually(RECOVERY_MAX, "the home counts the new vote", is_counted)
+        .map(drop)
 }
 
 fn others<'a>(members: &[&'a Node], than: &Node) -> Vec<&'a Node> {

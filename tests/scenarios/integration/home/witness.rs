@@ -1,6 +1,6 @@
 //! One server in each of two sites, and a witness in a third.
 
-use super::{HOME_MODE, await_home, others};
+use super::{HOME_MODE, await_home, await_vote_counted, others};
 use crate::{ASSEMBLY_MAX, RECOVERY_MAX, seconds};
 use anyhow::{Result, ensure};
 use pgaa_core::cluster::state::NodeState;
@@ -11,7 +11,6 @@ use pgaa_harness::power::Machine;
 use pgaa_harness::scenario::play_unstarted;
 use pgaa_harness::sickness::Fault;
 use pgaa_harness::sites::across;
-use std::fs;
 use std::thread::sleep;
 
 const TICKETS: &str = "select string_agg(note, ',' order by id) from ticket";
@@ -178,11 +177,7 @@ fn a_witness_joins_a_running_mesh_and_leaves_it() -> Result<()> {
         await_whole(cluster, &[a, b], witness)?;
         let home = await_home(cluster, &[a, b])?;
         let other = others(&[a, b], home)[0];
-        cluster.eventually(seconds(10), "the home counts the witness", |_| {
-            let vote = fs::read(witness.file("state/home-vote.json"))?;
-            ensure!(serde_json::from_slice::<serde_json::Value>(&vote)?["is_newcomer"] == false);
-            Ok(())
-        })?;
+        await_vote_counted(cluster, witness, None)?;
         cluster.net.isolate(home.name())?;
         await_home(cluster, &[other])?;
         other.application_sql("create table ticket (id serial primary key, note text); insert into ticket (note) values ('alone')")?;

@@ -3,6 +3,7 @@
 use super::{await_writer, ensure_refused, play_with, run_as, session_of};
 use crate::RECOVERY_MAX;
 use crate::failover::restart_wanted;
+use crate::home::await_vote_counted;
 use anyhow::{Context, Result, ensure};
 use pgaa_harness::answers::{await_admin_answer, await_answer};
 use pgaa_harness::cluster::Cluster;
@@ -137,6 +138,7 @@ fn a_server_that_joins_takes_over_its_sites_home() -> Result<()> {
         cluster.boot(&[joiner])?;
         cluster.await_assembly(RECOVERY_MAX)?;
         ensure_refused(run_as(1, joiner, &transfer(1, 2, 1)), "the site site1")?;
+        await_vote_counted(cluster, joiner, Some("site1"))?;
         run_as(1, b, &transfer(1, 2, 1))?;
         b.kill9_all()?;
         await_writer(cluster, 1, joiner)?;
@@ -168,7 +170,7 @@ fn a_server_that_joins_beside_a_home_that_is_cut_off_takes_no_writes() -> Result
             cluster.net.heal()?;
             cluster.await_assembly(RECOVERY_MAX)?;
             await_answer(cluster, &[joiner], STATE, "99 101 100 100 100 100|1")?;
-            sleep(LEASE_MAX);
+            await_vote_counted(cluster, joiner, Some("site2"))?;
             home.kill9_all()?;
             await_writer(cluster, 2, joiner)
         },
