@@ -16,6 +16,7 @@ use anyhow::{Result, ensure};
 use pgaa_core::finding::Health;
 use pgaa_harness::cluster::{Cluster, built_agent};
 use pgaa_harness::command::{call, server_file};
+use pgaa_harness::copies::DEFAULT_COPIES;
 use pgaa_harness::node::Node;
 use pgaa_harness::process::Daemon;
 use pgaa_harness::release;
@@ -35,7 +36,8 @@ pub fn set_up(cluster: &Cluster, node: &Node, release: &str, founders: usize) ->
             .replace("bootstrap_expect", "expect")
             .replace("late_joins_h = 24\n", "")
             .replace("owner = \"app\"\n", "");
-        server_file(&node.config_file(), &text, 0o644)?;
+        // It would refuse the harness's `durability.copies`.
+        server_file(&node.config_file(), &(text + DEFAULT_COPIES), 0o644)?;
     }
     Ok(())
 }
