@@ -89,6 +89,7 @@ fn an_upgrade_that_has_failed_in_an_earlier_release_continues() -> Result<()> {
             Ok(())
         })?;
         upgrade_stopped(cluster, &[a])?;
+        a.order(&["config", "set", "cluster.wanted_nodes=2"])?;
         cluster.boot(&[b])?;
         await_health(cluster, &[a, b])?;
         cluster

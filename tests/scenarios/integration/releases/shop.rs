@@ -276,6 +276,10 @@ impl Shop {
         config.token.clone_from(&self.token);
         d.configure_agent(&config)?;
         amend_settings(d, a, self.release)?;
+        if self.release == super::FIRST_RELEASE {
+            // The changelog's step: the token of its user-data only fills a vacancy.
+            a.order(&["config", "set", "cluster.wanted_nodes=4"])?;
+        }
         cluster.boot(&[d])?;
         cluster.await_assembly(seconds(180)).map(drop)
     }
