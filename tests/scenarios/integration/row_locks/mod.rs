@@ -2,6 +2,7 @@
 
 mod absences;
 mod clocks;
+mod clones;
 mod constraints;
 mod judge;
 mod restarts;

@@ -2,6 +2,9 @@
 //!
 //! Both workers of a pair dial while they have no connection, so that a server that returns is heard at once. If both succeed,
 //! the connection of the lower node stays.
+//!
+//! A clone of a peer's disk has that peer's number and certificate, and would grant locks that the peer holds. So a worker uses an
+//! accepted connection only if it is from the [`Incarnation`] that answers at the peer's address.
 
 use super::channel::{Channel, Event, Frame};
 use crate::pg::libpq::Connection;
@@ -9,9 +12,12 @@ use crate::pg::processes;
 use crate::pg::sockets::{self, Interest, READABLE, WRITABLE};
 use pgaa_locks::{Message, Millis, Node, SILENCE_MAX_MS};
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 use std::ffi::{CStr, CString};
+use std::hash::{BuildHasher, RandomState};
 use std::io::{ErrorKind, Read, Write};
+use std::iter::chain;
 use std::os::fd::{AsRawFd, RawFd};
 use std::os::unix::net::{UnixListener, UnixStream};
 
@@ -32,6 +38,13 @@ const RETRY_AFTER_ERROR_MS: Millis = 60_000;
 
 const CHUNK_BYTES: usize = 64 << 10;
 
+/// A random number that identifies one lock worker process.
+type Incarnation = u64;
+
+/// The first message of the dialer: its node, the node that it dials, and its incarnation. The other end answers with its own
+/// incarnation, and sends more only if it uses the connection.
+type Greeting = (Node, Node, Incarnation);
+
 enum Transport {
     /// libpq waits for this event.
     Dialing(Connection, u32),
@@ -47,6 +60,8 @@ struct Link {
     output: Vec<u8>,
     opened_at: Millis,
     channel: Channel,
+    /// The other end's, once its first message has arrived.
+    incarnation: Option<Incarnation>,
 }
 
 #[derive(Default)]
@@ -55,6 +70,10 @@ struct Peer {
     current: Option<Link>,
     /// A connection that this node has dialed, until the peer answers.
     attempt: Option<Link>,
+    /// The one that has last answered at the peer's address.
+    incarnation: Option<Incarnation>,
+    /// The accepted connections that name this peer, until they prove to be from that incarnation or time out.
+    unverified: Vec<Link>,
     dial_at: Millis,
     /// When it last sent anything, even on a connection that was refused.
     heard_at: Millis,
@@ -62,6 +81,7 @@ struct Peer {
 
 pub struct Links {
     me: Node,
+    incarnation: Incarnation,
     listener: UnixListener,
     peers: BTreeMap<Node, Peer>,
     /// The accepted connections that have not named their node yet.
@@ -77,6 +97,7 @@ impl Link {
             output: Vec::new(),
             opened_at,
             channel: Channel::default(),
+            incarnation: None,
         }
     }
 
@@ -98,6 +119,11 @@ impl Link {
         let messages = std::iter::from_fn(next).take(count).collect();
         self.input.drain(..self.input.len() - rest.len());
         messages
+    }
+
+    /// Removes the next message from the input. `None` if it is incomplete or malformed.
+    fn take_message<T: DeserializeOwned>(&mut self) -> Option<T> {
+        postcard::from_bytes(self.take_messages(1).first()?).ok()
     }
 
     fn interest(&self) -> Interest {
@@ -187,6 +213,7 @@ impl Links {
     pub fn new(me: Node, listener: UnixListener) -> Links {
         Links {
             me,
+            incarnation: RandomState::new().hash_one(()),
             listener,
             peers: BTreeMap::new(),
             unnamed: Vec::new(),
@@ -237,8 +264,7 @@ impl Links {
     pub fn flush(&mut self) {
         self.peers
             .values_mut()
-            .flat_map(|it| [&mut it.current, &mut it.attempt])
-            .flatten()
+            .flat_map(|it| chain(&mut it.current, &mut it.attempt).chain(&mut it.unverified))
             .for_each(Link::flush);
     }
 
@@ -246,8 +272,7 @@ impl Links {
         let links = self
             .peers
             .values()
-            .flat_map(|it| [&it.current, &it.attempt])
-            .flatten()
+            .flat_map(|it| chain(&it.current, &it.attempt).chain(&it.unverified))
             .chain(&self.unnamed);
         links
             .map(Link::interest)
@@ -263,15 +288,15 @@ impl Links {
 
     /// Makes connections, and reads all that has arrived.
     pub fn poll(&mut self, now: Millis) -> Vec<(Node, Event<Message>)> {
-        let mut new = self.accept(now);
-        new.extend(self.dial(now));
+        self.accept(now);
+        let mut answered = self.dial(now);
         let mut events = Vec::new();
         for (node, peer) in &mut self.peers {
             let mut add = |event| events.push((*node, event));
             peer.receive(now, &mut add);
             let is_preferred =
                 |link: &Link| matches!(link.transport, Transport::Accepted(_)) == (*node < self.me);
-            for (_, link) in new.extract_if(.., |(from, _)| from == node) {
+            for link in chain(peer.take_verified(now), answered.remove(node)) {
                 peer.heard_at = now;
                 if peer.dsn.is_some()
                     && (is_preferred(&link) || !peer.current.as_ref().is_some_and(is_preferred))
@@ -281,12 +306,19 @@ impl Links {
                     peer.receive(now, &mut add);
                 }
             }
+            // The peer may have restarted without closing its connection. Only a new dial can verify that.
+            if !peer.unverified.is_empty()
+                && now > peer.heard_at + SILENCE_MAX_MS
+                && peer.current.take().is_some()
+            {
+                add(Event::Disconnected);
+            }
         }
         events
     }
 
-    /// Returns the accepted connections that have identified their node. Their first message has the numbers of both nodes.
-    fn accept(&mut self, now: Millis) -> Vec<(Node, Link)> {
+    /// Accepts connections, and answers their greetings.
+    fn accept(&mut self, now: Millis) {
         while let Ok((stream, _)) = self.listener.accept() {
             if is_from_session(stream.as_raw_fd()) && stream.set_nonblocking(true).is_ok() {
                 self.unnamed
@@ -294,33 +326,41 @@ impl Links {
                 self.has_new_sockets = true;
             }
         }
-        let mut named = Vec::new();
         for mut link in std::mem::take(&mut self.unnamed)
             .into_iter()
             .filter_map(|it| it.advance(now).ok())
         {
-            match link
-                .take_messages(1)
-                .first()
-                .map(|bytes| postcard::from_bytes::<(Node, Node)>(bytes))
-            {
-                Some(Ok((from, to))) if to == self.me => named.push((from, link)),
-                Some(_) => {}
-                None => self.unnamed.push(link),
+            let Some((from, to, incarnation)) = link.take_message::<Greeting>() else {
+                self.unnamed.push(link);
+                continue;
+            };
+            if let Some(peer) = self.peers.get_mut(&from).filter(|_| to == self.me) {
+                link.incarnation = Some(incarnation);
+                link.push(&self.incarnation);
+                if link.incarnation != peer.incarnation {
+                    peer.dial_at = now;
+                }
+                peer.unverified.push(link);
             }
         }
-        named
     }
 
-    /// Returns the connections on which the peer has answered.
-    fn dial(&mut self, now: Millis) -> Vec<(Node, Link)> {
-        let mut answered = Vec::new();
+    /// Returns the connections that their peers have begun to use.
+    fn dial(&mut self, now: Millis) -> BTreeMap<Node, Link> {
+        let mut answered = BTreeMap::new();
         for (node, peer) in &mut self.peers {
             // libpq may replace its socket while it connects.
             self.has_new_sockets |= peer.attempt.is_some();
             match (peer.attempt.take().map(|it| it.advance(now)), &peer.dsn) {
-                (Some(Ok(link)), _) if !link.input.is_empty() => answered.push((*node, link)),
-                (Some(Ok(link)), _) => peer.attempt = Some(link),
+                (Some(Ok(mut link)), _) => {
+                    link.incarnation = link.incarnation.or_else(|| link.take_message());
+                    peer.incarnation = link.incarnation.or(peer.incarnation);
+                    if link.incarnation.is_some() && !link.input.is_empty() {
+                        answered.insert(*node, link);
+                    } else {
+                        peer.attempt = Some(link);
+                    }
+                }
                 (Some(Err(pause)), _) => peer.dial_at = now + pause,
                 (None, Some(dsn)) if peer.current.is_none() && now >= peer.dial_at => {
                     let connection = Connection::open(
@@ -331,9 +371,10 @@ impl Links {
                         ],
                         false,
                     );
+                    let greeting: Greeting = (self.me, *node, self.incarnation);
                     peer.attempt
                         .insert(Link::new(Transport::Dialing(connection, WRITABLE), now))
-                        .push(&(self.me, *node));
+                        .push(&greeting);
                     self.has_new_sockets = true;
                 }
                 (None, _) => {}
@@ -344,6 +385,15 @@ impl Links {
 }
 
 impl Peer {
+    fn take_verified(&mut self, now: Millis) -> Vec<Link> {
+        let verified;
+        (verified, self.unverified) = std::mem::take(&mut self.unverified)
+            .into_iter()
+            .filter_map(|it| it.advance(now).ok())
+            .partition(|it| it.incarnation == self.incarnation);
+        verified
+    }
+
     fn receive(&mut self, now: Millis, add: &mut impl FnMut(Event<Message>)) {
         let Some(link) = &mut self.current else {
             return;
