@@ -10,7 +10,7 @@ use pgaa_harness::cluster::Cluster;
 use pgaa_harness::command::run;
 use pgaa_harness::load::{Load, Rate};
 use pgaa_harness::node::Node;
-use pgaa_harness::scenario::play_unstarted;
+use pgaa_harness::scenario::{play, play_unstarted};
 
 /// Waits until an application finds these rows on all of these nodes.
 fn await_rows(cluster: &Cluster, nodes: &[&Node], table: &str, expected: &str) -> Result<()> {
@@ -61,6 +61,22 @@ fn await_diverged(cluster: &Cluster, nodes: &[&Node], table: &str) -> Result<()>
             nodes.iter().try_for_each(reports)
         })
         .map(drop)
+}
+
+#[test]
+fn a_table_that_differs_is_no_longer_reported_in_an_excluded_schema() -> Result<()> {
+    play(2, |cluster| {
+        let all @ [a, b] = cluster.each()?;
+        cluster.await_assembly(ASSEMBLY_MAX)?;
+        cluster.change_schema("create table tally (n int); create schema harness")?;
+        b.sql_unsent("insert into tally values (1)")?;
+        a.sql("select pgaa.mark_unverified('public.tally'::regclass, 'queued')")?;
+        await_diverged(cluster, &all, "tally")?;
+        cluster.change_schema("alter table tally set schema harness")?;
+        await_ok(cluster, &all)?;
+        await_rows(cluster, &[a], "harness.tally", "")?;
+        await_rows(cluster, &[b], "harness.tally", "(1)")
+    })
 }
 
 #[test]
