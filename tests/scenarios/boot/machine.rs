@@ -32,7 +32,7 @@ const ASK_MAX: &str = "30";
 /// The same for dpkg, which writes and syncs an unstripped agent on a disk that other scenarios share.
 const DPKG_MAX: &str = "120";
 
-/// The same for a block of the manual's commands, which may restore a database or wait for a join.
+/// The same for a block of the manual's commands, which may restore a database or wait for a join, and for a restart of PostgreSQL.
 const BLOCK_MAX: &str = "240";
 
 /// What a machine is, whether it runs or not.
@@ -300,9 +300,9 @@ impl Machine {
 
     /// A command inside, as root.
     pub fn command(&self, program: &str, arguments: &[&str]) -> Result<Command> {
-        let limit = match program {
-            "dpkg" => DPKG_MAX,
-            "bash" => BLOCK_MAX,
+        let limit = match (program, arguments) {
+            ("dpkg", _) => DPKG_MAX,
+            ("bash", _) | ("pgaa-agent", [_, "restart", ..]) => BLOCK_MAX,
             _ => ASK_MAX,
         };
         let mut command = clean("nsenter");
