@@ -70,10 +70,13 @@ impl Client {
                 ];
                 match run(clean("ip").args(arguments).env("PGPASSWORD", password)) {
                     Ok(_) => drop(ledger.lock().acknowledged.insert(number)),
-                    Err(error) => ledger
-                        .lock()
-                        .surprises
-                        .extend(Some(format!("{error:#}")).filter(|it| !is_announced(it))),
+                    Err(error) => {
+                        let error = format!("{error:#}");
+                        // The report of a failed scenario shows it beside the machines' journals.
+                        eprintln!("{} the application failed: {error}", jiff::Timestamp::now());
+                        let surprise = Some(error).filter(|it| !is_announced(it));
+                        ledger.lock().surprises.extend(surprise);
+                    }
                 }
                 thread::sleep(Duration::from_millis(200));
             }
