@@ -211,7 +211,8 @@ impl<S: Server> Locks<S> {
     }
 
     /// Does this node ask that peer for locks?
-    pub(crate) fn is_present(&self, peer: Node) -> bool {
+    #[must_use]
+    pub fn is_present(&self, peer: Node) -> bool {
         self.links
             .get(&peer)
             .is_some_and(|link| link.state != PeerState::Absent)

@@ -8,6 +8,8 @@ use crate::{RECOVERY_MAX, seconds};
 use anyhow::{Result, ensure};
 use pgaa_harness::answers::{await_admin_answer, await_answer};
 use pgaa_harness::session::Session;
+use std::thread::sleep;
+use std::time::Duration;
 
 pub(super) const TABLES: &str =
     "create table t (id int primary key, v int); create table gate (id int primary key)";
@@ -160,5 +162,49 @@ fn lag_skips_no_lock_but_a_broken_stream_is_an_absence() -> Result<()> {
         cluster.await_assembly(RECOVERY_MAX + seconds(30))?;
         await_presence(cluster)?;
         await_answer(cluster, &all, "select v from t order by id", "12 10")
+    })
+}
+
+#[test]
+fn nodes_whose_streams_break_at_the_same_moment_become_absent_without_reconnecting() -> Result<()> {
+    play_with_locks(2, "", |cluster| {
+        let all @ [a, b] = cluster.each()?;
+        cluster.change_schema(TABLES)?;
+        write_everywhere(cluster, a, "insert into t values (1, 0), (2, 0)")?;
+        // A call of `pgaa.lock_report()` would wake the worker, and the fault needs an idle one.
+        let read_logs = || -> Result<String> {
+            let read = "select pg_read_file(pg_current_logfile())";
+            all.iter().map(|it| it.sql(read)).collect()
+        };
+        all.iter().try_for_each(|it| it.stop_agent())?;
+        let before = read_logs()?;
+        let count =
+            |logs: &str, state: &str| logs.matches(state).count() - before.matches(state).count();
+        for session in [Session::open_as_admin(a)?, Session::open_as_admin(b)?] {
+            session.query("select pglogical.alter_subscription_disable(sub_name, true) from pglogical.subscription")?;
+            session.query("select pgaa.receivers(true)")?;
+        }
+        // Both are frozen while the streams' ten seconds expire, so each refuses the other before it can be dialed.
+        sleep(Duration::from_millis(9_400));
+        all.iter().try_for_each(|it| it.freeze())?;
+        sleep(Duration::from_millis(1_000));
+        all.iter().try_for_each(|it| it.thaw())?;
+        cluster.eventually(RECOVERY_MAX, "both have left the state present", |_| {
+            let logs = read_logs()?;
+            ensure!(count(&logs, "as Absent") + count(&logs, "as Returning") >= 2);
+            Ok(())
+        })?;
+        // A worker that has paused for longer, on an overloaded machine, reconnects by design.
+        let logs = read_logs()?;
+        ensure!(
+            count(&logs, "as Returning") == 0 || count(&logs, "as CatchingUp") > 0,
+            "they have reconnected, so writers wait again"
+        );
+        ensure!(a.application_sql(&add(1, 1))? == "1");
+        ensure!(b.application_sql(&add(10, 2))? == "10");
+        all.iter().try_for_each(|it| it.start_agent())?;
+        cluster.await_assembly(RECOVERY_MAX + seconds(30))?;
+        await_presence(cluster)?;
+        await_answer(cluster, &all, "select v from t order by id", "1 10")
     })
 }

@@ -69,7 +69,7 @@ impl Members {
             is_apply_failing: false,
             refreshed_at: 0,
         };
-        members.refresh(now, |_| false);
+        members.refresh(now, |_| false, |_| true);
         members
     }
 
@@ -78,7 +78,12 @@ impl Members {
     }
 
     /// Rereads the streams. Returns false if no refresh was due.
-    pub fn refresh(&mut self, now: Millis, is_reachable: impl Fn(Node) -> bool) -> bool {
+    pub fn refresh(
+        &mut self,
+        now: Millis,
+        is_reachable: impl Fn(Node) -> bool,
+        is_present: impl Fn(Node) -> bool,
+    ) -> bool {
         if now < self.refreshed_at + REFRESH_MS {
             return false;
         }
@@ -105,7 +110,9 @@ impl Members {
             let peer = self.peers.entry(stream.source.node).or_insert(new);
             peer.origin = stream.id.origin;
             // A server that returns must not be refused before its stream has had time to resume. It would write without catching up.
-            if !is_reachable(stream.source.node) {
+            // The silence of a refused peer doesn't count until it is absent, or the two would reconnect instead.
+            let is_becoming_absent = peer.dsn.is_none() && is_present(stream.source.node);
+            if !is_reachable(stream.source.node) && !is_becoming_absent {
                 peer.position.1 = now;
             }
             track_change(

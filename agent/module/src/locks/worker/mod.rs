@@ -168,8 +168,9 @@ impl Worker {
     fn run_once(&mut self) -> Millis {
         let now = now_ms();
         self.locks.set_time(now);
-        let links = &self.locks.server.links;
-        if self.members.refresh(now, |it| links.is_reachable(it, now)) {
+        let is_reachable = |peer| self.locks.server.links.is_reachable(peer, now);
+        let is_present = |peer| self.locks.is_present(peer);
+        if self.members.refresh(now, is_reachable, is_present) {
             self.locks
                 .set_peers(&self.members.nodes(), shared().has_writers.load(SeqCst));
             self.locks.server.follow_members(&self.members);
