@@ -8,6 +8,7 @@ use anyhow::{Context, Result, bail, ensure};
 use nix::sys::stat::{Mode, SFlag, mknod};
 use pgaa_core::status::StatusReport;
 use pgaa_harness::command::{clean, failure, log_file, output, run, tail};
+use pgaa_harness::deadline::scaled_seconds;
 use pgaa_harness::node::DATABASE;
 use pgaa_harness::node::status_at;
 use pgaa_harness::session::Session;
@@ -27,13 +28,13 @@ const REBOOTED: i32 = 133;
 pub const APPLICATION: &str = "games";
 
 /// The longest any question to a machine may take, seconds.
-const ASK_MAX: &str = "30";
+const ASK_MAX: u32 = 30;
 
 /// The same for dpkg, which writes and syncs an unstripped agent on a disk that other scenarios share.
-const DPKG_MAX: &str = "120";
+const DPKG_MAX: u32 = 120;
 
-/// The same for a block of the manual's commands, which may restore a database or wait for a join, and for a restart of PostgreSQL.
-const BLOCK_MAX: &str = "240";
+/// The same for a block of the manual's commands, which may restore a database or wait for a join, and for commands that restart servers or agents.
+const BLOCK_MAX: u32 = 240;
 
 /// What a machine is, whether it runs or not.
 #[derive(Debug)]
@@ -302,14 +303,20 @@ impl Machine {
     pub fn command(&self, program: &str, arguments: &[&str]) -> Result<Command> {
         let limit = match (program, arguments) {
             ("dpkg", _) => DPKG_MAX,
-            ("bash", _) | ("pgaa-agent", [_, "restart", ..]) => BLOCK_MAX,
+            ("bash", _) | ("pgaa-agent", [_, "restart", ..] | ["balancer", ..]) => BLOCK_MAX,
             _ => ASK_MAX,
         };
         let mut command = clean("nsenter");
         command
             .arg(format!("--target={}", self.leader()?))
             .args(["--mount", "--uts", "--ipc", "--net", "--pid", "--cgroup"])
-            .args(["--root", "--wdns=/", "timeout", limit, program])
+            .args([
+                "--root",
+                "--wdns=/",
+                "timeout",
+                &scaled_seconds(limit),
+                program,
+            ])
             .args(arguments);
         Ok(command)
     }

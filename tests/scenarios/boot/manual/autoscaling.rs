@@ -103,7 +103,7 @@ impl<'a> Group<'a> {
     fn open(&mut self, options: &str, role: &str) -> Result<Client> {
         let user_data = self
             .at(0)
-            .shell(&format!("pgaa-agent balancer {options}"))?
+            .run("bash", &["-c", &format!("pgaa-agent balancer {options}")])?
             + "\n";
         add_balancer(self.yard, &user_data)?;
         let create = format!("{TABLE}; grant all on entry, entry_id_seq to public");

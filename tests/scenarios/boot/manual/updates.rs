@@ -39,7 +39,7 @@ fn three_machines_that_update_at_once_take_turns() -> Result<()> {
         yard.await_mesh(MESH_MAX, &yard.each::<3>()?)?;
         add_balancer(
             yard,
-            &(yard.machines()[0].shell("pgaa-agent balancer")? + "\n"),
+            &(yard.machines()[0].run("pgaa-agent", &["balancer"])? + "\n"),
         )?;
         let create = [&format!("PGPASSWORD={PASSWORD}"), "psql", URL, "-c", TABLE];
         yard.eventually(seconds(60), "the table is created", || {
